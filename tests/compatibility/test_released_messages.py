@@ -53,6 +53,7 @@ def test_message_of_the_last_release_loses_only_the_ignored_fields(name: str) ->
     assert lost == IGNORED.get(name, set())
 
 
+@pytest.mark.slow
 def test_the_last_release_accepts_what_this_version_writes_back(tmp_path: Path) -> None:
     """So it requires none of the ignored fields. A field is no longer required in one release, and goes in the next."""
     without_required_field = {"channel": "peer", "verb": "maintenance", "arguments": {}, "reply": {}}

@@ -101,6 +101,7 @@ def _in_a_directory_with_a_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     monkeypatch.chdir(tmp_path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lines", examples(), ids=lambda lines: lines[0][:40])
 def test_example_commands_in_the_manual_succeed(app: Flask, lines: list[str]) -> None:
     runnable = [line for line in lines if RUNS.match(parse(app, line))]

@@ -5,6 +5,8 @@ import shutil
 import subprocess
 import sys
 
+import pytest
+
 from .pages import PACKAGE, REPOSITORY, blocks, prose, spans
 
 #: Runs an agent behind its control socket, and uses the feature as an operator does.
@@ -37,6 +39,7 @@ def insert(path, text, before):
     path.write_text(path.read_text().replace(text, "").replace(before, text + before))
 
 
+@pytest.mark.slow
 def test_the_example_feature_has_its_command_rest_path_status_and_alarm(tmp_path):
     package = shutil.copytree(PACKAGE, tmp_path / PACKAGE.name)
     shutil.rmtree(package / "ups", ignore_errors=True)  # a contributor may have typed the example

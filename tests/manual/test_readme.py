@@ -9,6 +9,8 @@ from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
 
+import pytest
+
 from tests.support.waiting import within
 
 from .pages import REPOSITORY
@@ -20,6 +22,7 @@ def fetch(port: int, path: str) -> str:
         return connection.getresponse().read().decode()
 
 
+@pytest.mark.slow
 def test_the_trial_passes_its_test_and_shows_a_pair(tmp_path: Path) -> None:
     section = (REPOSITORY / "README.md").read_text().partition("### Try it without root")[2]
     for name, text in re.findall(r"(?s)Save this as `(.*?)`.*?```python\n(.*?)```", section):

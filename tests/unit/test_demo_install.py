@@ -55,6 +55,7 @@ def run_set_up(machine: Path, script: str, **environment: str) -> subprocess.Com
     return subprocess.run(bash, cwd=machine, env=environment, capture_output=True, text=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("pythons", "taken"),
     [

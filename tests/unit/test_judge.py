@@ -288,6 +288,7 @@ def test_critical_alarm_of_a_healthy_site_is_a_violation() -> None:
     assert find([], alarms={"a: peer": 3.0}) == ["false alarm"]
 
 
+@pytest.mark.slow
 def test_seed_decides_the_episodes_and_they_cover_every_kind_and_site() -> None:
     def draw(seed: int) -> list:
         return [draw_episode(seed, number, simulated.SITES, simulated.PACE) for number in range(1, 301)]

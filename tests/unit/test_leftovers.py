@@ -5,6 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from sample_app.lab.privileges import REPOSITORY
 
 TESTS = """
@@ -43,6 +45,7 @@ def test_innocent(): pass
 """
 
 
+@pytest.mark.slow
 def test_exactly_the_guilty_tests_are_named(tmp_path: Path) -> None:
     (tmp_path / "test_inner.py").write_text(TESTS)
     plugins = ["-p", "tests.support.leftovers", "-p", "tests.support.own_process"]

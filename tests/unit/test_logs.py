@@ -79,6 +79,7 @@ except KeyError:
     assert all(line.isprintable() and "hunter2" not in line for line in lines)
 
 
+@pytest.mark.slow
 def test_a_failing_command_under_systemd_logs_at_error_priority() -> None:
     code = """
 from flask_hsmx_cluster import errors

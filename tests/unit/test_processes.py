@@ -36,6 +36,7 @@ def get_process(module):
     return next((process for process, names in PROCESSES.items() if names & set(parts)), None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("process", "libraries"),
     [
@@ -74,6 +75,7 @@ def test_scapy_is_imported_in_one_module():
     assert [module for module in MODULES if "<scapy>" in list_imports(module, lazy=True)] == ["linux.frames"]
 
 
+@pytest.mark.slow
 def test_the_agent_loads_neither_flask_nor_scapy_nor_psycopg():
     code = (
         f"import sys, {NAME}.agent.main; print([name for name in ('flask', 'scapy', 'psycopg') if name in sys.modules])"
@@ -82,6 +84,7 @@ def test_the_agent_loads_neither_flask_nor_scapy_nor_psycopg():
     assert done.stdout.strip() == "[]"
 
 
+@pytest.mark.slow
 def test_the_replicator_does_not_load_sqlalchemy():
     """That would cost 11 MB, and a third of its start-up time."""
     modules = f"{NAME}.replication.in_replicator.worker, {NAME}.quarantine.replicator"
@@ -89,11 +92,13 @@ def test_the_replicator_does_not_load_sqlalchemy():
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout == "False\n"
 
 
+@pytest.mark.slow
 def test_the_host_gets_the_whole_of_pyroute2_after_the_package_has_used_it():
     code = f"import {NAME}.core.linux.address_lease, pyroute2; pyroute2.netlink.exceptions.NetlinkError"
     subprocess.run([sys.executable, "-c", code], check=True)
 
 
+@pytest.mark.slow
 def test_a_web_worker_loads_neither_the_node_store_nor_the_command_line():
     """They would cost each worker 5 MB for SQLAlchemy's ORM, which the host may not use, and 2.6 MB."""
     code = (

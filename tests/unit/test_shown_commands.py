@@ -49,6 +49,7 @@ def test_page_escapes_the_text_around_and_in_a_command() -> None:
     assert render_commands_as_html(Markup("<b>`a &amp; b`</b>")) == "<b><code>a &amp; b</code></b>"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("language", LANGUAGES[1:])
 def test_no_bare_command_of_a_catalogue_swallows_one_between_backticks(language: str) -> None:
     for key, forms in messages(language).items():

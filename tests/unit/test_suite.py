@@ -6,6 +6,8 @@ import sys
 from importlib.util import find_spec
 from pathlib import Path
 
+import pytest
+
 from flask_hsmx_cluster.features import FEATURES
 
 TESTS = Path(__file__).parents[1]
@@ -84,6 +86,7 @@ def find(pattern: str, *folders: str) -> list[str]:
     return [str(path.relative_to(TESTS)) for path in paths if re.search(pattern, path.read_text(), re.MULTILINE)]
 
 
+@pytest.mark.slow
 def test_continuous_integration_has_each_feature_each_promise_and_each_way_to_lose_data() -> None:
     assert set(FEATURE_TESTS) == set(FEATURES), "Give each feature a line in FEATURE_TESTS, with a test of the lab."
     wanted = FEATURE_TESTS | PROMISE_TESTS | DATA_LOSS_TESTS

@@ -37,6 +37,7 @@ def find_placeholders(text):
     return set(re.findall(r"%\(\w+\)[sd]|\{\w+\}", text))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("language", TRANSLATED)
 def test_each_translation_catalog_has_exactly_the_texts_used_in_the_code(language):
     wanted = {forms[0] for forms in texts()}
@@ -71,6 +72,7 @@ def test_alarm_event_and_error_texts_are_marked_for_translation():
     assert not bare
 
 
+@pytest.mark.slow
 def test_template_texts_are_marked_for_translation():
     bare = {}
     for path in set(PACKAGE.rglob("*.html")) - set(PACKAGE.glob("testing/**/*.html")):

@@ -5,6 +5,7 @@ import re
 from pathlib import Path
 
 import click
+import pytest
 
 from flask_hsmx_cluster.cli import cluster
 from tests.support.imports import parse
@@ -45,5 +46,6 @@ def find_texts():
         yield path, command.help or ""
 
 
+@pytest.mark.slow
 def test_no_text_points_to_the_docs_folder():
     assert not [place for place, text in find_texts() if "docs/" in text]

@@ -97,6 +97,7 @@ def test_each_route_needs_an_administrator_unless_it_is_listed(make_app: Any, pa
     )
 
 
+@pytest.mark.slow
 def test_a_viewer_is_refused_every_change(make_app: Any, paired: RealAgent) -> None:
     app = make_app(permission=lambda action: action == "view", WTF_CSRF_ENABLED=False)
     client = app.test_client()
@@ -134,6 +135,7 @@ def test_every_action_needs_a_csrf_token(make_app: Any, request: pytest.FixtureR
     assert not {verb for verb, _arguments in agent.calls} - {"status", "settings", "ports", "history"}
 
 
+@pytest.mark.slow
 def test_a_form_is_accepted_with_its_csrf_token(make_app: Any, editable: RealAgent) -> None:
     client = make_app().test_client()
     page = client.get(PREFIX + "/failover").text
@@ -169,6 +171,7 @@ def test_with_csrf_disabled_only_cross_site_posts_are_refused(
     assert (("failover", {"force": False}) in editable.calls) == taken
 
 
+@pytest.mark.slow
 def test_with_csrf_disabled_a_form_works_behind_a_proxy_that_rewrites_host(make_app: Any, editable: RealAgent) -> None:
     client = make_app(TESTING=False, WTF_CSRF_ENABLED=False).test_client()
     token = client.get(PREFIX + "/failover").text.split('name="csrf_token" type="hidden" value="')[1].split('"')[0]
@@ -191,6 +194,7 @@ def test_forms_and_api_work_with_the_hosts_csrf_protection(make_app: Any, obligi
     assert client.post("/other").status_code == 400
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "code"),
     [
@@ -215,6 +219,7 @@ def test_pages_forbid_caching_and_framing(client: Any, paired: RealAgent) -> Non
         assert style.status_code == 200
 
 
+@pytest.mark.slow
 def test_pages_have_no_inline_script_or_style(client: Any, paired: RealAgent) -> None:
     for path in ("/", "/events", "/coverage", "/failover", "/maintenance", "/leave"):
         page = client.get(PREFIX + path).text

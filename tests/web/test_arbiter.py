@@ -29,6 +29,7 @@ CASES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("arbiter", "line"), CASES)
 def test_the_status_shows_each_arbiter_state_in_one_line(
     app: Flask, client: FlaskClient, paired: RealAgent, arbiter: dict[str, Any], line: str

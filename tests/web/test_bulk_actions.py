@@ -48,6 +48,7 @@ def test_bulk_action_asks_for_confirmation(client: Any, with_quarantine: RealAge
     assert "2 changes were discarded." in get_page(client, answer.location)
 
 
+@pytest.mark.slow
 def test_bulk_action_applies_to_the_chosen_table_or_resync_and_skips_newer_changes(
     client: Any, with_quarantine: RealAgent
 ) -> None:
@@ -148,6 +149,7 @@ def test_bulk_confirmation_counts_unselected_changes_in_the_same_transactions(
         assert "This includes 2 other changes" in text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["reapply", "discard", "restore", "delete"])
 @pytest.mark.parametrize("only", [["--table", "public.room"], ["--resync", BATCH], ["--all"]])
 def test_bulk_action_with_both_row_ids_and_a_filter_is_refused(

@@ -50,6 +50,7 @@ def shop(shared_shop: Shop) -> Shop:
     return shared_shop
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["/memory", "/files"])
 def test_a_worker_that_got_no_request_while_passive_serves_the_new_price(shop: Shop, path: str) -> None:
     for new in ("9", "12"):

@@ -93,6 +93,7 @@ def test_the_catalog_has_each_commands_module_and_short_help() -> None:
         assert entry.summary == cluster.commands[entry.name].get_short_help_str()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("command", "code"), [("--help", 0), ("--version", 2), ("statsu", 2)])
 def test_help_and_mistakes_import_no_command(tmp_path: Path, command: str, code: int) -> None:
     run = hsmx_cluster(tmp_path, command)

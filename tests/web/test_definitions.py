@@ -101,6 +101,7 @@ def test_differences_are_accepted_one_by_one_unless_they_can_stop_replication(
     assert list_open(agent.pair.a) == list_open(agent.pair.b) == [CHECK["name"]]
 
 
+@pytest.mark.slow
 def test_stored_acceptances_hold_unless_the_difference_can_stop_replication(
     agent: RealAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -112,6 +112,7 @@ def post(url: str) -> tuple[bytes, str]:
         return answer.read(), answer.headers["Location"]
 
 
+@pytest.mark.slow
 def test_a_new_virtual_ip_gets_a_port_of_its_own(lab: LoopbackLab) -> None:
     with contextlib.closing(Forwarder(lab, {0: Target("The virtual IP", "10.0.0.100")})) as forwarder:
         forwarder.start()

@@ -219,6 +219,7 @@ def test_no_command_reports_success_for_the_simulated_pair(host) -> None:
     assert get_pair(client.application) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("trace", ["agent.sock", "agent.lock"])
 @pytest.mark.parametrize("known_to_app", [True, False])
 def test_simulate_stands_back_on_a_machine_with_an_agent(

@@ -26,6 +26,7 @@ def test_a_member_has_not_joined_a_peer_that_does_not_answer(client: Any, paired
     assert "in a cluster already" in client.post(PREFIX + "/join", data=JOIN).text
 
 
+@pytest.mark.slow
 def test_join_and_leave(app: Flask, client: Any, invited: RealAgent) -> None:
     form = JOIN | {"backup-port": "back0", "backup-address": "172.31.0.1/30"}
     form["code"] = invited.pair.b.call("pairing_code")["code"]
@@ -55,6 +56,7 @@ def test_a_save_that_overlaps_with_its_twin_succeeds(client: Any, editable: Real
     assert answer.status_code == 303
 
 
+@pytest.mark.slow
 def test_an_entry_is_added_changed_and_removed_once(app: Flask, editable: RealAgent) -> None:
     for path, prefix, form in (
         ("add/alias", "alias-", {"alias-address": "10.0.0.7", "alias-port": "lan0"}),
@@ -74,6 +76,7 @@ def test_another_password_is_no_repetition(client: Any, editable: RealAgent, pas
     assert client.post(PREFIX + "/notifications/webhook", data=form | {"password": password}).status_code == code
 
 
+@pytest.mark.slow
 def test_take_over_and_replace_answer_from_the_state_that_they_find(client: Any, peer_off: RealAgent) -> None:
     answer = client.post(PREFIX + "/take-over", data={"by": "Ada", "sure": "y"}, follow_redirects=True)
     assert "This gateway is active, and no longer waits" in answer.text

@@ -85,6 +85,7 @@ def test_the_installation_check_gives_the_line_only_if_its_copy_has_won(app, win
     assert "FLASK_RUN_FROM_CLI" in list_remedies()[0]
 
 
+@pytest.mark.slow
 def test_the_alarm_stands_while_the_app_answers_and_nobody_is_elected(make_app, win, tmp_path, monkeypatch):
     app = make_app()
 

@@ -204,6 +204,7 @@ def test_one_extension_object_serves_several_apps(tmp_path: Path) -> None:
         assert apps[1].test_client().get(PREFIX + "/").status_code == 503
 
 
+@pytest.mark.slow
 def test_the_url_prefix_is_configurable(make_app: Any, paired: RealAgent) -> None:
     app = make_app(HSMX_CLUSTER_URL_PREFIX="/ha")
     assert app.test_client().get("/ha/").status_code == 200
@@ -325,6 +326,7 @@ def test_pages_use_the_hosts_base_template(tmp_path: Path, make_app: Any, paired
     assert client.get(PREFIX + "/events").text == "our own list"
 
 
+@pytest.mark.slow
 def test_operator_action_sends_the_matching_flask_signal(client: Any, app: Flask, editable: RealAgent) -> None:
     heard: list[tuple[object, int]] = []
 

@@ -38,6 +38,7 @@ STATES: dict[str, tuple[Json, str, str]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", STATES)
 def test_each_file_sync_state_has_an_icon_and_a_description(
     client: Any, app: Flask, paired: RealAgent, state: str

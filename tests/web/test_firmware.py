@@ -149,6 +149,7 @@ def test_vouchers_are_created(admin: FlaskClient) -> None:
     assert text.count("Chess &lt;club&gt;") == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "change", [{"count": "0"}, {"count": "51"}, {"count": "x"}, {"hours": "5"}, {"note": "x" * 61}]
 )
@@ -160,6 +161,7 @@ def test_invalid_vouchers_are_refused_and_the_input_is_kept(admin: FlaskClient, 
     assert ("typed" if "note" not in change else "xxx") in answer.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "rule",
     [
@@ -180,6 +182,7 @@ def test_a_cluster_port_open_to_many_sources_gets_a_warning(admin: FlaskClient) 
     assert "name one address" in admin.post("/system/firewall", data=rule, follow_redirects=True).text
 
 
+@pytest.mark.slow
 def test_two_gateways_get_the_same_seed_data_except_for_per_gateway_values(tmp_path: Path) -> None:
     coverages = []
     for name in ("Gateway A", "Gateway B"):
@@ -254,6 +257,7 @@ def test_network_settings_show_local_and_shared_addresses_separately(admin: Flas
     assert "shared, held now" in text
 
 
+@pytest.mark.slow
 def test_addresses_managed_by_the_cluster_are_read_only_in_network_settings(admin: FlaskClient, tmp_path: Path) -> None:
     (tmp_path / "cluster").mkdir()
     managed = {"in_cluster": True, "ports": {"lan0": ["10.0.0.3/24"]}, "replaced": {}}

@@ -68,6 +68,7 @@ def test_failing_hook_of_any_other_request_is_still_an_error(app: Flask, desk: A
     assert desk.post("/certificate").status_code == 500
 
 
+@pytest.mark.slow
 def test_refused_sales_and_page_views_block_no_other_form(desk: Any, passive: RealAgent) -> None:
     for _ in range(10):
         assert (desk.post("/voucher").status_code, desk.get("/login").status_code) == (409, 403)

@@ -45,6 +45,7 @@ def test_create_form_proposes_the_interface_that_received_the_request(
     assert (why in page) if why else ("Proposed because" not in page)
 
 
+@pytest.mark.slow
 def test_the_create_form_creates_a_cluster(client: Any, standalone: RealAgent) -> None:
     answer = client.post(PREFIX + "/create", data=NEW)
     assert answer.status_code == 200
@@ -62,6 +63,7 @@ def test_the_create_form_creates_a_cluster(client: Any, standalone: RealAgent) -
     assert CODE_PATTERN.search(client.post(PREFIX + "/pairing-code").text)
 
 
+@pytest.mark.slow
 def test_a_lone_gateway_shows_no_fault_and_advises_no_failover(client: Any, standalone: RealAgent) -> None:
     assert CODE_PATTERN.search(client.post(PREFIX + "/create", data=NEW).text)
     for path in ("/", "/renewal", "/failover"):
@@ -109,6 +111,7 @@ def test_the_join_forms_examples_give_each_gateway_its_own_address(client: Any, 
     assert examples == ["192.168.254.1", "192.168.254.2/30", "172.31.0.2/30", "10.0.0.2/24"]
 
 
+@pytest.mark.slow
 def test_the_join_form_joins_a_cluster(client: Any, invited: RealAgent) -> None:
     code = invited.pair.b.call("pairing_code")["code"]
     data = {

@@ -247,6 +247,7 @@ def test_the_support_file_stops_querying_an_unresponsive_agent(
     assert ("gateway-b", "events") in {(entry["gateway"], entry["part"]) for entry in support_file["missing"]}
 
 
+@pytest.mark.slow
 def test_commands_and_rest_api_return_the_history(
     run: Callable[..., Any], client: Any, pair: Pair, tmp_path: Path
 ) -> None:

@@ -208,6 +208,7 @@ def test_cli_help_works_without_a_flask_app(create_app: Any) -> None:
     assert "--virtual-ip" in done.output
 
 
+@pytest.mark.slow
 def test_unrelated_flask_commands_import_only_a_few_modules_of_the_extension() -> None:
     script = "import sys, flask.cli; flask.cli.cli.get_command(None, 'routes'); print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", script], stdout=subprocess.PIPE, text=True, check=True).stdout

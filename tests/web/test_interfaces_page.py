@@ -109,6 +109,7 @@ def test_interface_section_is_hidden_without_a_peer_and_keeps_its_entries(client
 # ---- saving ----
 
 
+@pytest.mark.slow
 def test_addresses_are_saved_for_both_gateways_and_read_back(client: Any, editable: RealAgent) -> None:
     answer = save(client, interfaces__1__other=OTHER)
     assert answer.status_code == 303
@@ -145,6 +146,7 @@ def test_showing_the_gateways_actual_addresses_keeps_the_form_input(client: Any,
     assert get_interface_entries(editable) == []
 
 
+@pytest.mark.slow
 def test_emptying_an_address_field_stops_the_cluster_from_managing_that_port(client: Any, editable: RealAgent) -> None:
     save(client, interfaces__1__other=OTHER)
     assert save(client, interfaces__1__other="").status_code == 303
@@ -163,6 +165,7 @@ def test_interfaces_page_on_the_peer_shows_the_gateway_columns_in_swapped_order(
     assert value(answer.text, "interfaces-1-other") == OTHER
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changes", "field", "message"),
     [
@@ -304,6 +307,7 @@ def test_fetch_button_reports_an_absent_peer(client: Any, editable: RealAgent) -
     assert value(answer.text, "interfaces-1-other") == "half typed"
 
 
+@pytest.mark.slow
 def test_fetch_button_is_safe_with_hostile_port_names(client: Any, editable: RealAgent) -> None:
     names = ["<script>alert(1)</script>", "wan0\x1b[2J\x00", "\u202e0naw", "y" * 100_000, "é", "{{ 7*7 }}"]
     editable.amend("peer_ports", ports=[port(name, "203.0.113.3/29") for name in names])
@@ -345,6 +349,7 @@ def test_viewer_cannot_change_addresses(make_app: Any, editable: RealAgent) -> N
 # ---- REST and command line ----
 
 
+@pytest.mark.slow
 def test_rest_api_returns_configured_and_current_addresses_and_those_of_the_peer(
     client: Any, editable: RealAgent
 ) -> None:
@@ -374,6 +379,7 @@ def test_interface_rest_route_is_refused_outside_a_cluster(client: Any, standalo
     assert "not in a cluster" in answer.json["error"]["message"]
 
 
+@pytest.mark.slow
 def test_rest_saves_own_addresses_with_the_settings(client: Any, editable: RealAgent) -> None:
     wanted = {**editable.settings, "interfaces": [build_wan_entry(editable)]}
     answer = client.post(
@@ -385,6 +391,7 @@ def test_rest_saves_own_addresses_with_the_settings(client: Any, editable: RealA
     assert get_interface_entries(editable) == [build_wan_entry(editable)]
 
 
+@pytest.mark.slow
 def test_command_line_sets_shows_and_clears_addresses(app: Flask, editable: RealAgent) -> None:
     result = run(app, "network", "set-interface", "wan0", "gateway-b", *OTHER.split())
     assert result.exit_code == 0
@@ -403,6 +410,7 @@ def test_interfaces_page_renders_with_many_vlans(client: Any, editable: RealAgen
     assert client.get(PREFIX + "/").status_code == 200
 
 
+@pytest.mark.slow
 def test_option_for_different_subnets_persists_until_it_is_cleared(app: Flask, editable: RealAgent) -> None:
     for option, apart in ((["--apart"], True), ([], True), (["--together"], False)):
         assert run(app, "network", "set-interface", "wan0", "gateway-b", *OTHER.split(), *option).exit_code == 0
@@ -426,6 +434,7 @@ def test_command_line_refuses_invalid_addresses(app: Flask, editable: RealAgent,
     assert get_interface_entries(editable) == []
 
 
+@pytest.mark.slow
 def test_command_line_fetches_the_peers_addresses(app: Flask, editable: RealAgent) -> None:
     add_ports(editable, "peer_ports", port("backup1", "172.31.9.2/30"))
     report = json.loads(run(app, "network", "fetch-interfaces", "--json").stdout)

@@ -61,6 +61,7 @@ def test_variables_of_the_hosts_layout_do_not_change_cluster_pages(make_app: Any
     assert visible_pages(crowded) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "layout",
     [
@@ -132,6 +133,7 @@ def test_each_remedy_shows_its_commands_as_code() -> None:
     assert raw == ["not_active.html"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "layout",
     [BLOCKS, "{% block content %}{% endblock %}", "{% block content %}{% endblock %}{% block head %}{% endblock %}"],

@@ -191,6 +191,7 @@ def test_makefile_is_sought_and_no_recipe_runs(tmp_path: Path, monkeypatch: pyte
     assert not (release / "migrated").exists()
 
 
+@pytest.mark.slow
 def test_alembic_is_asked_whether_it_finds_its_migrations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     (tmp_path / "alembic.ini").write_text("[alembic]\nscript_location = history\n")
@@ -305,6 +306,7 @@ def fail_after_close(steps: Agent, monkeypatch: pytest.MonkeyPatch, *errors: Clu
     return left
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("then", ["true", "sleep 0.2"])
 def test_migration_outlasts_the_longest_restart_of_the_agent(
     app: Flask, steps: Agent, monkeypatch: pytest.MonkeyPatch, then: str
@@ -315,6 +317,7 @@ def test_migration_outlasts_the_longest_restart_of_the_agent(
     assert steps.calls == ["begin", "close", "publish", "maintenance", "failover", "end"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("errors", "limit_s"),
     [

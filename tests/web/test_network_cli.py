@@ -56,6 +56,7 @@ def test_router_advertisements_are_set_and_listed(app: Flask, editable: RealAgen
     assert "There is no network with the address 2001:db8:20::2" in refused.stderr
 
 
+@pytest.mark.slow
 def test_aliases_are_imported_and_removed(app: Flask, editable: RealAgent, tmp_path: Path) -> None:
     text = "# printers\n10.0.0.7 third floor\n\n10.0.0.8/24@lan0\n2001:db8::7\n"
     assert run(app, "import-aliases", "-", "--port", "lan0", text=text).exit_code == 0
@@ -103,6 +104,7 @@ def test_invalid_network_entries_are_refused(
     assert "propose" not in [verb for verb, _arguments in paired.calls]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("option", "note"), [((), "£ódŸ"), (("--encoding", "windows-1250"), "Łódź")])
 def test_alias_import_says_if_it_has_assumed_a_code_page(
     app: Flask, editable: RealAgent, tmp_path: Path, option: tuple[str, ...], note: str
@@ -133,6 +135,7 @@ def test_network_commands_are_refused_outside_a_cluster(app: Flask, standalone: 
     assert "not in a cluster" in run(app, "list").stderr
 
 
+@pytest.mark.slow
 def test_settings_command_lists_the_network_entries(app: Flask, editable: RealAgent) -> None:
     editable.save(
         networks=[{"address": "10.20.0.1/16", "port": "lan0", "name": "guests"}],

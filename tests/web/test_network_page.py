@@ -75,6 +75,7 @@ def test_a_short_list_comes_before_the_forms_and_has_no_filter(client: FlaskClie
     assert refused.index("Your input is kept") < refused.index("10.50.0.3/32")
 
 
+@pytest.mark.slow
 def test_long_alias_list_is_paginated_and_searchable(client: FlaskClient, paired: RealAgent) -> None:
     paired.amend("settings", settings={"aliases": build_aliases(1000)})
     page = client.get(PAGE).text
@@ -117,6 +118,7 @@ def test_address_conflict_is_shown_beside_its_row(
     assert "Another machine" in beside[: beside.index('class="hsmx-field"')]
 
 
+@pytest.mark.slow
 def test_network_page_reports_conflict_check_duration_and_unchecked_addresses(
     client: FlaskClient, paired: RealAgent
 ) -> None:
@@ -126,6 +128,7 @@ def test_network_page_reports_conflict_check_duration_and_unchecked_addresses(
     assert "250 of the new addresses were not probed" in client.get(PAGE).text
 
 
+@pytest.mark.slow
 def test_a_long_alias_list_can_be_pasted(client: FlaskClient, paired: RealAgent) -> None:
     paired.dictate(propose=SAVED)
     lines = "\n".join(f"10.50.{at // 250}.{at % 250 + 1} room {at}" for at in range(1000))
@@ -165,11 +168,13 @@ def test_invalid_input_is_refused_and_kept_in_the_form(
             assert value in answer.text, "what was typed is still there"
 
 
+@pytest.mark.slow
 def test_warning_is_shown_and_does_not_block_saving(client: FlaskClient, editable: RealAgent) -> None:
     assert add(client, "alias", address="10.66.0.1", port="sync0").status_code == 303
     assert "has no guests" in client.get(PAGE).text
 
 
+@pytest.mark.slow
 def test_form_based_on_an_outdated_settings_revision_is_refused(client: FlaskClient, editable: RealAgent) -> None:
     outdated = editable.revision
     editable.save(aliases=build_aliases(1))
@@ -187,6 +192,7 @@ def test_network_page_shows_the_agents_refusal(client: FlaskClient, paired: Real
     assert "knows no networks yet" in answer.text
 
 
+@pytest.mark.slow
 def test_selected_network_entries_are_removed(client: FlaskClient, editable: RealAgent) -> None:
     editable.save(aliases=build_aliases(3))
     names = ["10.50.0.1", "10.50.0.3"]
@@ -195,6 +201,7 @@ def test_selected_network_entries_are_removed(client: FlaskClient, editable: Rea
     assert [alias["address"] for alias in editable.settings["aliases"]] == ["10.50.0.2/32"]
 
 
+@pytest.mark.slow
 def test_invalid_request_to_remove_network_entries_removes_nothing(client: FlaskClient, editable: RealAgent) -> None:
     editable.save(aliases=build_aliases(3))
     revision = editable.revision
@@ -239,6 +246,7 @@ def test_saving_the_settings_page_preserves_the_networks(client: FlaskClient, ed
     assert len(editable.settings["aliases"]) == 3
 
 
+@pytest.mark.slow
 def test_viewer_sees_no_buttons_on_the_network_page(make_app: Any, editable: RealAgent) -> None:
     app: Flask = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: action == "view")
     client = app.test_client()
@@ -312,6 +320,7 @@ def test_an_edited_alias_keeps_its_position(client: FlaskClient, editable: RealA
     assert "1 entry" in client.get(PAGE).text
 
 
+@pytest.mark.slow
 def test_router_advertisements_are_switched_on_and_off_and_shown(client: FlaskClient, editable: RealAgent) -> None:
     age_advertisements(editable)
     advertised = {"advertise": "slaac", "dns": "2001:db8:20::1"}
@@ -336,6 +345,7 @@ def test_router_advertisements_are_switched_on_and_off_and_shown(client: FlaskCl
     assert "Router advertisements:" not in client.get(PAGE).text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("address", "typed", "message"),
     [
@@ -363,6 +373,7 @@ def test_invalid_router_advertisements_are_refused(
     assert not paired.list_arguments("propose")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "typed", "field"),
     [
@@ -383,6 +394,7 @@ def test_an_error_stands_at_its_own_field(
     assert re.findall(r'id="([\w-]+)-messages"', add(client, kind, **typed).text) == [f"{kind}-{field}"]
 
 
+@pytest.mark.slow
 def test_removing_a_network_names_the_route_that_needs_it(client: FlaskClient, editable: RealAgent) -> None:
     editable.save(
         networks=[{"address": "10.20.0.1/16", "port": "lan0", "name": ""}],
@@ -393,6 +405,7 @@ def test_removing_a_network_names_the_route_that_needs_it(client: FlaskClient, e
     assert f'href="{PAGE}">Back to the list' in page
 
 
+@pytest.mark.slow
 def test_the_banner_names_only_the_last_of_two_unconfirmed_changes(client: FlaskClient, editable: RealAgent) -> None:
     for address in ("10.0.0.7", "10.0.0.8"):
         typed = {"alias-base_revision": fetch_revision(client), "alias-address": address, "alias-port": "lan0"}

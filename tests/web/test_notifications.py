@@ -91,6 +91,7 @@ def test_notification_target_of_each_kind_is_added(client: FlaskClient, editable
     assert saved_targets(editable)[2]["repeat_min"] == 5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "typed", "message"),
     [
@@ -119,6 +120,7 @@ def test_form_errors_are_shown_without_the_password(
     assert not saved_targets(editable)
 
 
+@pytest.mark.slow
 def test_notification_target_state_is_shown_without_the_password(client: FlaskClient, with_target: RealAgent) -> None:
     assert "Everything was delivered" in client.get(PAGE).text
     with_target.amend(
@@ -132,6 +134,7 @@ def test_notification_target_state_is_shown_without_the_password(client: FlaskCl
     assert client.get(f"{PAGE}/target/other").status_code != 200
 
 
+@pytest.mark.slow
 def test_editing_a_target_keeps_its_name_and_its_stored_password(client: FlaskClient, with_target: RealAgent) -> None:
     changed = {**TYPED, "name": "else", "password": "", "least": "info"}
     assert post_form(client, "/target/night", **changed).status_code == 303
@@ -164,6 +167,7 @@ def test_element_ids_are_unique_and_each_label_has_its_field(client: FlaskClient
     assert "mail-address" in labels
 
 
+@pytest.mark.slow
 def test_viewer_cannot_change_notification_targets(make_app: Any, with_target: RealAgent) -> None:
     app: Flask = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: action == "view")
     viewer = app.test_client()
@@ -194,6 +198,7 @@ def test_command_line_manages_notification_targets(app: Flask, with_target: Real
     assert len(saved_targets(with_target)) == 1
 
 
+@pytest.mark.slow
 def test_saving_other_pages_preserves_notification_targets(client: FlaskClient, with_target: RealAgent) -> None:
     form = {**GOOD, "base_revision": with_target.revision, "announce_refresh_s": "50"}
     assert client.post(f"{PREFIX}/", data=form).status_code == 303
@@ -202,6 +207,7 @@ def test_saving_other_pages_preserves_notification_targets(client: FlaskClient, 
     assert with_target.settings["notify"] == [ROW]
 
 
+@pytest.mark.slow
 def test_a_long_webhook_url_is_not_truncated(client: FlaskClient, editable: RealAgent) -> None:
     url = f"https://x.example/workflows/{'0' * 300}?sig=x"
     assert not re.search(r'<input[^>]*maxlength[^>]*name="(address|password|recipients)"', client.get(PAGE).text)
@@ -266,6 +272,7 @@ def test_only_a_delivery_earns_a_tick(client: FlaskClient, changes: dict[str, An
         assert describe_state({"enabled": True}, STANDING | changes)[1] == style
 
 
+@pytest.mark.slow
 def test_a_signing_key_is_asked_for_again_after_an_error(client: FlaskClient, editable: RealAgent) -> None:
     typed = {"address": "https://noc.example/alarms", "least": "warning", "repeat_min": "30", "remind_h": "24"}
     refused = post_form(client, "/webhook", **typed, name="my hook", password="geheim").text
@@ -284,6 +291,7 @@ def test_a_signing_key_is_asked_for_again_after_an_error(client: FlaskClient, ed
     assert post_form(client, "/webhook", **typed | {"password": "geheim"}).status_code == 303
 
 
+@pytest.mark.slow
 def test_a_test_that_reaches_some_recipients_is_not_called_undelivered(
     client: FlaskClient, with_target: RealAgent
 ) -> None:

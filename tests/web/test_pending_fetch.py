@@ -45,6 +45,7 @@ def test_wait_fails_at_its_limit_so_that_no_installer_follows(start_maintenance,
     assert (result.exit_code, "flask cluster files status" in result.output) == (1, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("gateway", "maintenance"),
     [("passive", {"node": {"maintenance_left_s": 60}}), ("paired", {"peer": {"maintenance": True}})],

@@ -69,6 +69,7 @@ def test_pppoe_connection_is_added(client: FlaskClient, paired: RealAgent) -> No
     assert saved_connections(paired) == [{**ROW, "password": "geheim"}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("typed", "message"),
     [

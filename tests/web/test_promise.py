@@ -33,6 +33,7 @@ def test_failover_guarantees_page_is_linked_and_lists_each_fault(client: FlaskCl
     assert "services and hooks" not in text
 
 
+@pytest.mark.slow
 def test_failover_guarantees_are_computed_from_the_cluster_settings(client: FlaskClient, editable: RealAgent) -> None:
     quick = fetch_guarantees(client)
     editable.save(advanced={**editable.settings["advanced"], "heartbeat_ms": 1000, "lease_s": 4})
@@ -87,6 +88,7 @@ def test_cli_prints_the_failover_guarantees(app: Flask, paired: RealAgent) -> No
     assert len(json.loads(run(args=["cluster", "promise", "--json"]).output)["promises"]) == len(Fault)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "assumption",
     [

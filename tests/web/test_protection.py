@@ -64,6 +64,7 @@ def test_a_kind_of_alarm_must_say_whether_it_ends_protected() -> None:
         AlarmKind("ups", "UPS nearly empty")
 
 
+@pytest.mark.slow
 def test_each_critical_kind_that_leaves_the_pair_protected_has_a_reason() -> None:
     features.load("api")
     keys = {key for *_, key, call in read_calls("Alarm") if getattr(call.args[1], "value", "") != "warning"}

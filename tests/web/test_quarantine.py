@@ -62,6 +62,7 @@ def test_quarantine_list_defaults_to_the_gateway_that_has_pending_changes(
     assert "The quarantine on gateway-a is empty." in get_page(client, f"{PAGE}?node={OWN_ID}")
 
 
+@pytest.mark.slow
 def test_quarantined_row_is_shown_with_its_label_and_the_users_local_time(
     client: Any, with_database: RealAgent
 ) -> None:
@@ -97,6 +98,7 @@ def test_quarantine_list_is_filtered_by_table_and_state(client: Any, with_quaran
     assert "No changes match" in get_page(client, f"{PAGE}?node={PEER_ID}&table=public.none")
 
 
+@pytest.mark.slow
 def test_changes_of_one_row_are_grouped_under_their_table(client: Any, with_database: RealAgent) -> None:
     changes = (
         make_change(number, table="room", old=make_row(1, code="12"), new=make_row(1, code="12", note=str(number)))
@@ -113,6 +115,7 @@ def test_changes_of_one_row_are_grouped_under_their_table(client: Any, with_data
     assert (first["grouped"], last["row"], last["grouped"]) == (True, 1, False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "form"), [("reapply", {"row_id": "1"}), ("many", {"action": "discard", "id": "1"}), ("many/stop", {})]
 )
@@ -192,6 +195,7 @@ def test_hostile_values_are_escaped(client: Any, with_database: RealAgent, text:
         assert escape(text) in answer.text
 
 
+@pytest.mark.slow
 def test_invalid_queries_cause_no_server_error(client: Any, with_quarantine: RealAgent) -> None:
     long = "table=" + "x" * 5000
     other = "node=" + "c" * 32
@@ -263,6 +267,7 @@ def test_overwrite_must_be_confirmed_again_if_the_row_changed_meanwhile(
     assert with_quarantine.list_states(PEER_ID)[0] == "kept"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["gone", "unique", "reference", "rule", "schema"])
 def test_overwriting_is_not_offered_if_it_cannot_resolve_the_conflict(
     client: Any, with_quarantine: RealAgent, kind: str
@@ -284,6 +289,7 @@ def test_conflict_survives_serialization() -> None:
     assert isinstance(error_from_dict({"code": "conflict", "present": "x", "wanted": [1]}), DataConflict)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["/quarantine/reapply", "/quarantine/many", "/quarantine/many/stop", "/verify"])
 def test_quarantine_actions_require_a_csrf_token(make_app: Any, with_quarantine: RealAgent, path: str) -> None:
     answer = make_app().test_client().post(PREFIX + path, data={"row_id": "1", "id": "1", "node": PEER_ID})
@@ -304,6 +310,7 @@ def test_viewer_sees_no_quarantine_buttons(make_app: Any, with_quarantine: RealA
     assert client.get(f"{PAGE}/export?format=csv&node={PEER_ID}").status_code == 200
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("label", [{"label": "SECRET"}, {}])
 def test_all_quarantined_values_are_masked_for_view_only_users(
     make_app: Any, with_database: RealAgent, label: dict[str, str]
@@ -405,6 +412,7 @@ def test_export_preserves_guest_text_and_escapes_it_safely(client: Any, with_dat
     assert json.loads(line["new_row"]) == json.loads(listed)[0]["new_row"] == {"name": guest}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["csv", "json"])
 def test_quarantine_export_retries_a_batch_of_rows_that_the_agent_refused(
     client: Any, with_database: RealAgent, monkeypatch: pytest.MonkeyPatch, form: str
@@ -427,6 +435,7 @@ def test_quarantine_export_retries_a_batch_of_rows_that_the_agent_refused(
     assert len(refused) == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["csv", "json"])
 def test_export_does_not_truncate_long_values(client: Any, with_database: RealAgent, form: str) -> None:
     """The values of a row of more than 100 kB are exported in full."""

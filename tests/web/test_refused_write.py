@@ -224,6 +224,7 @@ def test_refused_write_page_finds_its_style_sheet_wherever_the_blueprint_is_regi
     assert 'href="/ha/static/cluster.css"' in host(app, refused()).post("/voucher").text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("permission", [lambda _: False, lambda _: abort(401), lambda _: raise_(refused())])
 @pytest.mark.parametrize("processor", [dict, lambda: abort(401)])
 def test_a_stranger_gets_a_plain_page_with_the_link(
@@ -273,6 +274,7 @@ def test_at_another_address_a_guest_gets_the_virtual_ip_of_his_network(
     assert "at this address" not in by_name
 
 
+@pytest.mark.slow
 def test_the_link_back_stays_on_this_site_and_needs_no_post(make_app: Callable[..., Flask], paired: RealAgent) -> None:
     app = make_app(permission=lambda _: False)
     app.add_url_rule("/pay", "pay", lambda: raise_(refused()), methods=["POST"])

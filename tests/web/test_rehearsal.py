@@ -77,6 +77,7 @@ def test_starting_a_failover_rehearsal_produces_a_report_on_both_gateways(pair, 
     assert sheet in client.get(PAGE).text
 
 
+@pytest.mark.slow
 def test_a_failed_rehearsal_is_shown_until_it_is_dismissed(pair, client):
     pair.mute.add("B")
     sheet = client.post(f"{PAGE}/begin").location
@@ -104,6 +105,7 @@ def test_page_shows_why_a_failover_rehearsal_is_blocked_instead_of_the_begin_but
     assert "Begin the rehearsal" not in text
 
 
+@pytest.mark.slow
 def test_weekly_rehearsal_window_can_be_enabled_and_disabled(pair, client, app_of):
     client.set_cookie("hsmx_zone", "Europe/Berlin")
     assert 'value="Europe/Berlin"' in client.get(f"{PAGE}/window").text.partition("<datalist")[0]
@@ -123,6 +125,7 @@ def test_weekly_rehearsal_window_can_be_enabled_and_disabled(pair, client, app_o
     assert "does not have this change yet" in text
 
 
+@pytest.mark.slow
 def test_rehearsal_actions_require_permission_and_a_csrf_token(pair, app_of):
     viewer = app_of("A", permission=lambda action: action == "view").test_client()
     form = {"day": "monday", "time": "03:30", "zone": "UTC"}
@@ -152,6 +155,7 @@ def test_failover_rehearsal_can_be_run_through_the_rest_api(pair, client):
     assert overview["sheets"][0]["id"] == begun["id"]
 
 
+@pytest.mark.slow
 def test_failover_rehearsal_can_be_run_from_the_command_line(pair, run, monkeypatch):
     monkeypatch.setattr(cli, "POLL_INTERVAL_S", 0.05)
     assert "Rehearsal 1 passed" in run("rehearsal", "begin").output

@@ -47,6 +47,7 @@ def test_renewal_page_shows_both_certificates(client: Any, renewing: DictatedRen
     assert "CN=Example CA" in page_text
 
 
+@pytest.mark.slow
 def test_certificate_renewal_can_be_completed_on_the_web_page(
     client: Any, editable: RealAgent, renewing: DictatedRenewal
 ) -> None:
@@ -156,6 +157,7 @@ def test_renewal_page_shows_the_agents_refusal(client: Any, paired: RealAgent) -
     assert "Set HSMX_CLUSTER_HTTPS." in answer.text
 
 
+@pytest.mark.slow
 def test_status_page_links_to_a_running_certificate_renewal(client: Any, renewing: DictatedRenewal) -> None:
     assert "Renew the certificates" not in client.get(PREFIX + "/").text
     renewing.begin("certificate")
@@ -181,6 +183,7 @@ def test_certificate_renewal_can_be_completed_on_the_command_line(
     run("renewal", "begin", "nonsense", code=2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("where", ["443", "gateway:443", "127.0.0.1", "127.0.0.1:0", "127.0.0.1:70000", "::1:x", 443])
 def test_the_https_setting_must_be_an_address_and_a_port(make_app: Callable[..., Any], where: object) -> None:
     with pytest.raises(ConfigError, match="HSMX_CLUSTER_HTTPS"):
@@ -203,6 +206,7 @@ def test_rest_api_begins_and_ends_a_certificate_renewal(client: Any, paired: Rea
     assert client.post(api + "/begin", json={"kind": 7}, headers=headers).status_code == 400
 
 
+@pytest.mark.slow
 def test_the_other_gateway_is_listed_from_its_join_until_it_leaves(own_app: Flask) -> None:
     with SimulatedPair(own_app, formed=False) as pair:
         pair.wait(1)  # the hourly job has run

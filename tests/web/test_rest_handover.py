@@ -67,6 +67,7 @@ def test_reply_sent_before_the_action_runs_lists_the_ignored_json_keys(client: A
     assert answer.json == {"accepted": True, "ignored_keys": ["settings.site"]}
 
 
+@pytest.mark.slow
 def test_request_sent_to_an_ip_alias_is_answered_before_the_alias_moves(client: Any, editable: RealAgent) -> None:
     editable.save(aliases=[{"address": "2001:db8::9/64", "port": "lan0"}])
     assert send(client, editable, "failover", {}, "[2001:db8::9]:8080") == 202
@@ -113,6 +114,7 @@ def test_reply_is_sent_before_saving_settings_that_remove_the_address_the_client
     assert list_changing_calls(paired) == ["propose"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("caller", "status"), [("10.0.0.7", 202), ("10.0.0.8", 200)])
 def test_request_by_hostname_behind_a_proxy_is_mapped_to_the_ip_the_client_connected_to(
     client: Any, editable: RealAgent, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caller: str, status: int

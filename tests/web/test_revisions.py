@@ -65,6 +65,7 @@ def hidden_fields(response: Any) -> dict[str, str]:
     return {name: html.unescape(value) for name, value in fields}
 
 
+@pytest.mark.slow
 def test_settings_change_is_reviewed_saved_and_confirmed(client: Any, world: World) -> None:
     review = client.post(f"{PREFIX}/", data={**MOVED, "action": "review"})
     assert "you have 60 s to confirm" in text(review)
@@ -96,6 +97,7 @@ def test_unconfirmed_settings_banner_polls_only_the_confirmation_state(
     assert client.get(f"{PREFIX}/revisions/trial.json").json == {"unconfirmed": None, "reverted": None}
 
 
+@pytest.mark.slow
 def test_a_timing_change_has_no_revert_countdown_but_can_be_confirmed(client: Any, run: Any, world: World) -> None:
     review = client.post(f"{PREFIX}/", data={**FORM, "action": "review"})
     assert "3 s → 9 s" in text(review)
@@ -118,6 +120,7 @@ def test_a_timing_change_has_no_revert_countdown_but_can_be_confirmed(client: An
     assert unconfirmed(world) is None
 
 
+@pytest.mark.slow
 def test_notification_target_changes_have_no_revert_countdown(client: Any, world: World) -> None:
     typed = {"name": "log", "address": "192.0.2.7", "least": "info", "repeat_min": "5", "remind_h": "0"}
     for revision, path in enumerate(("syslog", "target/log", "target/log/remove"), 2):
@@ -153,6 +156,7 @@ def test_review_warns_a_browser_that_comes_through_a_port_forward(client: Any, w
     assert get_applied_hold_s(world.a) == 3
 
 
+@pytest.mark.slow
 def test_confirmation_banner_at_the_new_ip_address_links_to_the_old_address(client: Any, world: World) -> None:
     client.post(f"{PREFIX}/", data={**MOVED, "action": "try"})
     page = client.get(f"{PREFIX}/revisions", base_url="http://10.0.0.111")
@@ -167,6 +171,7 @@ def test_invalid_settings_form_shows_no_preview_of_changes(client: Any, world: W
     assert client.post(f"{PREFIX}/", data={**FORM, **change, "action": "preview"}).status_code == 204
 
 
+@pytest.mark.slow
 def test_an_earlier_settings_revision_can_be_restored(
     client: Any, world: World, make_app: Callable[..., Flask]
 ) -> None:
@@ -190,6 +195,7 @@ def test_an_earlier_settings_revision_can_be_restored(
     assert client.get(f"{PREFIX}/revisions/1").status_code == 409
 
 
+@pytest.mark.slow
 def test_rest_api_supports_settings_confirmation_and_revision_history(client: Any, world: World) -> None:
     def post(path: str, **body: Any) -> Any:
         return client.post(f"{PREFIX}/api/{path}", json=body, headers=API)
@@ -208,6 +214,7 @@ def test_rest_api_supports_settings_confirmation_and_revision_history(client: An
     assert unconfirmed(world) is None
 
 
+@pytest.mark.slow
 def test_command_line_supports_settings_confirmation_and_revision_history(
     run: Any, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -259,6 +266,7 @@ def save_targets(world: World, *targets: Target) -> None:
     )
 
 
+@pytest.mark.slow
 def test_view_only_user_sees_no_webhook_token_in_any_settings_revision(
     make_app: Callable[..., Flask], client: Any, world: World
 ) -> None:
@@ -319,6 +327,7 @@ def button_fields(page: Any, label: str) -> dict[str, str]:
     return {button[1]: button[2]}
 
 
+@pytest.mark.slow
 def test_network_entries_can_be_saved_with_a_confirmation_deadline(client: Any, world: World) -> None:
     def in_force() -> Any:
         return world.b.agent.cluster.require_settings().pppoe
@@ -344,6 +353,7 @@ def test_network_entries_can_be_saved_with_a_confirmation_deadline(client: Any, 
         assert added.password == "s3cret"
 
 
+@pytest.mark.slow
 def test_aliases_can_be_imported_with_a_confirmation_deadline(
     client: Any, run: Any, world: World, tmp_path: Path
 ) -> None:

@@ -121,6 +121,7 @@ def test_only_what_follows_from_an_alarm_is_folded(client: Any, paired: RealAgen
     assert "Nothing is confirmed." not in shown
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", ["disk", "sysctl_lan0", "files", "service_DNS"])
 def test_the_headlines_remedy_is_given_once(client: Any, paired: RealAgent, key: str) -> None:
     paired.amend("status", alarms=[alarm(key, "warning", "It is broken.", "Mend it.")])

@@ -114,6 +114,7 @@ STATES: dict[str, tuple[Json, str, str]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", STATES)
 def test_each_service_state_has_an_icon_and_a_description(
     client: Any, app: Flask, paired: RealAgent, state: str

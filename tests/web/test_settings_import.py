@@ -74,6 +74,7 @@ def test_an_earlier_clusters_export_fits_gateways_of_the_same_names(exported: st
     assert "is not in this cluster" in import_(text.replace(settings["nodes"][1]["name"], "stranger")).output
 
 
+@pytest.mark.slow
 def test_stored_passwords_are_kept_and_one_in_the_file_is_saved(
     app: Flask, run: Any, import_: Import, world: World
 ) -> None:

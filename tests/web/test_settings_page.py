@@ -254,6 +254,7 @@ WHOLE_FORM_CHECKS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("changes", "name", "message"), WHOLE_FORM_CHECKS)
 def test_cross_field_errors_are_shown_beside_the_field(
     client: FlaskClient, editable: RealAgent, changes: Any, name: str, message: str
@@ -265,6 +266,7 @@ def test_cross_field_errors_are_shown_beside_the_field(
         assert value(answer.text, changed.replace("__", "-")) == text
 
 
+@pytest.mark.slow
 def test_address_outside_the_subnet_is_allowed_if_the_checkbox_is_ticked(
     client: FlaskClient, editable: RealAgent
 ) -> None:
@@ -299,6 +301,7 @@ def test_settings_page_shows_the_agents_refusal(client: FlaskClient, paired: Rea
     assert value(answer.text, "heartbeat_ms") == "150"
 
 
+@pytest.mark.slow
 def test_concurrent_settings_change_is_reported(client: FlaskClient, editable: RealAgent) -> None:
     outdated = editable.revision
     editable.save(virtual_ips=[{"address": "10.0.0.200/24", "port": "lan0"}])
@@ -312,12 +315,14 @@ def test_concurrent_settings_change_is_reported(client: FlaskClient, editable: R
     assert save(client, base_revision=str(outdated + 1)).status_code == 303
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("revision", ["", "-1", "1e3", "9" * 5000, "<b>"])
 def test_invalid_base_revision_is_refused(client: FlaskClient, paired: RealAgent, revision: str) -> None:
     assert save(client, base_revision=revision).status_code == 409
     assert "propose" not in dict(paired.calls)
 
 
+@pytest.mark.slow
 def test_check_button_of_the_settings_form_does_not_save_the_settings(client: FlaskClient, paired: RealAgent) -> None:
     answer = save(client, action="check", heartbeat_ms="150")
     assert paired.call("preflight")["checked"][0]["text"] in unescape(answer.text)
@@ -426,6 +431,7 @@ def test_fetch_button_reports_an_absent_peer(client: FlaskClient, paired: RealAg
 # ---- actions ----
 
 
+@pytest.mark.slow
 def test_failover_dialog_describes_the_effect(client: FlaskClient, editable: RealAgent) -> None:
     editable.amend("failover", took_ms=6.2)
     page = client.get(PREFIX + "/failover").text
@@ -441,6 +447,7 @@ def test_refused_failover_is_shown(client: FlaskClient, alone: RealAgent) -> Non
     assert "There is no other gateway in the cluster yet." in answer.text
 
 
+@pytest.mark.slow
 def test_maintenance_is_switched_on_and_off(client: FlaskClient, editable: RealAgent) -> None:
     assert "gateway-b takes over 10.0.0.100 first" in client.get(PREFIX + "/maintenance").text
     client.post(PREFIX + "/maintenance", data={"on": "1", "duration_s": "900"})
@@ -460,6 +467,7 @@ def test_gateway_leaves_the_cluster(client: FlaskClient, paired: RealAgent) -> N
     assert "leave there too" in client.get(PREFIX + "/").text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("progress", "warned"), [({"under_way": True}, True), ({"error": "Lost."}, True), ({}, False)])
 def test_leaving_the_cluster_during_the_initial_database_copy_shows_a_warning(
     client: FlaskClient, passive: RealAgent, progress: Any, warned: bool
@@ -531,6 +539,7 @@ def test_settings_conflict_columns_match_their_gateways(client: FlaskClient, pai
     assert (page.index("250 ms") < page.index("100 ms")) == mine
 
 
+@pytest.mark.slow
 def test_element_ids_are_unique_on_a_page(make_app: Any, paired: RealAgent) -> None:
     client = make_app().test_client()
     for path in ("/", "/failover", "/maintenance", "/leave", "/events"):

@@ -27,6 +27,7 @@ def test_page_previews_the_aliases_to_add(client: FlaskClient, editable: RealAge
     assert "Line 3: 10.0.0.8 is entered twice" in again.text
 
 
+@pytest.mark.slow
 def test_command_previews_the_aliases_to_add(app: Flask, editable: RealAgent) -> None:
     result = run(app, "import-aliases", "-", "--dry-run", text=TABLE)
     assert "10.0.0.8/24" in result.stdout
@@ -58,6 +59,7 @@ def test_network_commands_accept_unquoted_arguments_and_lines_copied_from_the_li
     assert run(app, "list").stdout == "No entries.\n"
 
 
+@pytest.mark.slow
 def test_durations_accept_units(app: Flask, editable: RealAgent) -> None:
     for line in ("settings --set heartbeat_ms=200ms", "maintenance on --duration-s 2h"):
         assert app.test_cli_runner().invoke(args=["cluster", *line.split()]).exit_code == 0

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+import pytest
 from flask.testing import FlaskClient
 
 from .conftest import PREFIX
@@ -13,6 +14,7 @@ def post(client: FlaskClient, path: str, **body: Any) -> Any:
     return client.post(f"{PREFIX}/api/{path}", json=body, headers={"X-HSMX-Cluster": "1"})
 
 
+@pytest.mark.slow
 def test_alias_list_is_imported(client: FlaskClient, editable: RealAgent, make_app: Any) -> None:
     viewer = make_app(permission=lambda action: action == "view").test_client()
     assert post(viewer, "aliases", lines=TABLE).status_code == 403
@@ -23,6 +25,7 @@ def test_alias_list_is_imported(client: FlaskClient, editable: RealAgent, make_a
     assert editable.settings["aliases"] == ROWS
 
 
+@pytest.mark.slow
 def test_addresses_in_settings_are_normalised(client: FlaskClient, editable: RealAgent) -> None:
     wanted = editable.settings
     wanted["advanced"]["heartbeat_ms"] = "200ms"
@@ -41,6 +44,7 @@ def test_addresses_in_settings_are_normalised(client: FlaskClient, editable: Rea
     assert "Two interfaces" in finding["text"]
 
 
+@pytest.mark.slow
 def test_alias_range_in_settings_is_expanded(client: FlaskClient, editable: RealAgent) -> None:
     wanted = {**editable.settings, "aliases": [{"address": "10.0.0.7-8/24 @lan0", "note": "<web>"}]}
     assert post(client, "settings", settings=wanted, base_revision=editable.revision).status_code == 200

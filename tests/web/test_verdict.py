@@ -198,6 +198,7 @@ def test_a_loose_sync_cable_is_never_blamed_on_a_web_app(pair: SimulatedPair) ->
             assert "web app" not in evaluate_status(status)[1]
 
 
+@pytest.mark.slow
 def test_a_survivor_never_reports_a_split_brain(pair: SimulatedPair) -> None:
     with pair.act(settle_s=0):
         pair.a.power_off()
@@ -217,6 +218,7 @@ def test_a_gateway_that_is_cut_off_says_that_the_other_may_be_active(pair: Simul
     assert pair.b.status()["verdict"]["state"] == "unprotected"
 
 
+@pytest.mark.slow
 def test_an_alarm_of_either_gateway_is_on_both(pair: SimulatedPair, broken: list[bool]) -> None:
     broken.append(True)
     pair.wait(20)
@@ -224,6 +226,7 @@ def test_an_alarm_of_either_gateway_is_on_both(pair: SimulatedPair, broken: list
     assert keys == [["check_licence"], ["peer_check_licence"]]
 
 
+@pytest.mark.slow
 def test_the_other_gateway_can_end_a_maintenance(firmware: Flask, pair: SimulatedPair) -> None:
     pair.a.call("maintenance", on=True)
     pair.wait(1)
@@ -345,6 +348,7 @@ def test_the_status_names_unreplicated_tables_right_below_its_headline(
     assert capsys.readouterr().out.splitlines()[1].endswith(text)
 
 
+@pytest.mark.slow
 def test_the_status_names_the_cause_once(pair: SimulatedPair, capsys: pytest.CaptureFixture[str]) -> None:
     pair.b.power_off()
     pair.wait(3)

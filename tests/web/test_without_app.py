@@ -99,6 +99,7 @@ def start(
     return start
 
 
+@pytest.mark.slow
 def test_agent_uses_the_apps_configuration_and_inherits_its_environment(start: Any, make_app: Any) -> None:
     def create_app() -> Flask:
         os.environ["FIRMWARE_MODE"] = "loaded"
@@ -111,6 +112,7 @@ def test_agent_uses_the_apps_configuration_and_inherits_its_environment(start: A
     assert "FIRMWARE_MODE" not in launch.environment
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("create_app", "cause"),
     [

@@ -269,6 +269,7 @@ HOSTILE: dict[str, tuple[bytes | None, str]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", HOSTILE)
 def test_malformed_etcd_reply_is_treated_as_no_answer(authority: Authority, serve: Any, case: str) -> None:
     content, expected = HOSTILE[case]
@@ -370,12 +371,14 @@ def test_etcd_reply_with_invalid_fields_does_not_grant_the_key(
         etcd.hold("/k", "a", 6)
 
 
+@pytest.mark.slow
 def test_slowly_sent_etcd_reply_times_out(authority: Authority, serve: Any) -> None:
     server = serve(reply_with(build_ok_response(HEADER)), step_s=0.05)
     with client(make_config(authority, server.port), 0.3) as etcd, pytest.raises(NoAnswer, match="timed out"):
         etcd.probe()
 
 
+@pytest.mark.slow
 def test_request_to_an_etcd_server_that_never_answers_times_out(authority: Authority) -> None:
     with (
         socket.create_server(("127.0.0.1", 0)) as silent,
@@ -432,6 +435,7 @@ def test_tls_fails_with_a_wrong_ca_a_wrong_address_or_no_certificate(
     assert server.requested_paths == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flaw", ["", *own_ca.FLAWS])
 def test_only_a_valid_certificate_from_the_configured_ca_is_accepted(
     authority: Authority, serve: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, flaw: str
@@ -560,6 +564,7 @@ def test_releasing_the_etcd_key_does_not_change_the_arbiters_reported_reachabili
     assert [etcd["answers"] for etcd in messages] == [False]
 
 
+@pytest.mark.slow
 def test_dead_worker_is_restarted(arbiter_client: Any) -> None:
     arbiter, manager, _model, _server = arbiter_client
     arbiter.link._process.kill()
@@ -572,6 +577,7 @@ def test_dead_worker_is_restarted(arbiter_client: Any) -> None:
     assert answer.reply is ArbiterReply.GRANTED
 
 
+@pytest.mark.slow
 def test_unusable_certificates_are_reported_at_set_up(authority: Authority, tmp_path: Path) -> None:
     arbiter_client = ArbiterClient(ArbiterProcess())
     manager = ArbiterManager(make_config(authority, 1, ca=tmp_path / "missing.pem"), arbiter_client)

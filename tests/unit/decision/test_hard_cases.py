@@ -41,6 +41,7 @@ def test_hard_case_keys_are_unique() -> None:
     assert len(set(keys)) == len(keys)
 
 
+@pytest.mark.slow
 def test_every_hard_case_cited_in_the_source_code_exists() -> None:
     keys = {case.key for case in HARD_CASES}
     for path in (TESTS.parent / "flask_hsmx_cluster").rglob("*.py"):

@@ -23,6 +23,7 @@ AGAIN = "run `python -m tests.tools.guarantees`"
 MOVES = ("claim", "step_down")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", GENERATED, ids=lambda path: path.name)
 def test_generated_guarantees_documentation_is_up_to_date(path: Path) -> None:
     assert path.read_text() == GENERATED[path](), AGAIN

@@ -112,6 +112,7 @@ def test_read_only_mount_is_not_for_the_app_to_open(
     assert build_access_remedy(str(portal)).endswith(f"files open {portal}")
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can make another user's directory")
 def test_another_users_directories_do_not_crowd_out_those_of_the_app(portal: Path, closed: dict[str, int]) -> None:
     for name in (*(f"{number:0200}" for number in range(100)), "x" * 201):

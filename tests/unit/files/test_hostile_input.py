@@ -90,6 +90,7 @@ def pair(tmp_path: Path) -> Pair:
     return Pair(tmp_path)
 
 
+@pytest.mark.slow
 def test_excluded_files_cannot_be_fetched_through_a_link(pair: Pair) -> None:
     (pair.active_root / "ssl").mkdir()
     (pair.active_root / "ssl" / "secret").write_text("x")
@@ -106,6 +107,7 @@ def test_excluded_files_cannot_be_fetched_through_a_link(pair: Pair) -> None:
     assert pair.request_directly("") == {"page"}
 
 
+@pytest.mark.slow
 def test_tree_is_not_served_before_its_first_scan(pair: Pair) -> None:
     (pair.active_root / "page").write_text("x")
     assert pair.request_directly("") == set()
@@ -113,6 +115,7 @@ def test_tree_is_not_served_before_its_first_scan(pair: Pair) -> None:
     assert pair.request_directly("") == {"page"}
 
 
+@pytest.mark.slow
 def test_replicated_file_is_deleted_if_the_original_becomes_a_symlink_a_pipe_or_too_large(tmp_path: Path) -> None:
     pair = Pair(tmp_path, file_mb=1)
     for name in ("link", "pipe", "large", *map(str, range(20))):
@@ -131,6 +134,7 @@ def test_replicated_file_is_deleted_if_the_original_becomes_a_symlink_a_pipe_or_
     assert not (pair.passive_root / "large").exists()
 
 
+@pytest.mark.slow
 def test_links_on_the_passive_gateway_stay_unless_a_file_replaces_them(pair: Pair) -> None:
     for name in ("one", "two", *map(str, range(9))):
         (pair.active_root / name).write_text("x")
@@ -169,6 +173,7 @@ def test_file_reported_as_changed_is_copied_despite_equal_size_and_mtime(pair: P
     assert (pair.passive_root / "page").read_text() == "new"
 
 
+@pytest.mark.slow
 def test_directories_do_not_count_towards_the_deletion_limit(pair: Pair) -> None:
     for name in range(10):
         (pair.active_root / f"file{name}").write_text("x")

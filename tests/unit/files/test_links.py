@@ -48,6 +48,7 @@ def passive(tmp_path: Path) -> Gateway:
     return Gateway(tmp_path / "b")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("target", ["v1", "v1/page", "/usr/share"])
 def test_symlink_raises_an_alarm_until_the_passive_gateway_has_it(
     active: Gateway, passive: Gateway, target: str

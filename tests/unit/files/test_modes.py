@@ -37,6 +37,7 @@ def summary(root: Path) -> Summary:
     return manifest.summary()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "original", "copy"),
     [

@@ -43,6 +43,7 @@ def read(root: Path) -> dict[Path, object]:
     return {path.relative_to(root): path.is_dir() or path.read_text() for path in root.rglob("[!.]*")}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command",
     [
@@ -75,6 +76,7 @@ def test_files_whose_content_does_not_arrive_need_approval(gateway: Gateway, com
     assert [gateway.pull().asks, gateway.pull().asks] == [asks, asks]
 
 
+@pytest.mark.slow
 def test_folder_moves_while_deletions_await_approval(gateway: Gateway) -> None:
     change(gateway, "mv a b; rm -r empty")
     assert gateway.pull().asks == 12
@@ -84,6 +86,7 @@ def test_folder_moves_while_deletions_await_approval(gateway: Gateway) -> None:
     assert read(gateway.passive_root) == read(gateway.active_root)
 
 
+@pytest.mark.slow
 def test_files_that_moved_one_by_one_neither_use_up_nor_widen_the_limit(gateway: Gateway) -> None:
     change(gateway, "mv a/f* .")
     gateway.pull(*(f"f{number}" for number in range(12)))
@@ -94,6 +97,7 @@ def test_files_that_moved_one_by_one_neither_use_up_nor_widen_the_limit(gateway:
     assert gateway.pull().asks == 12
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_arrived", [False, True])
 def test_move_is_completed_after_a_restart(gateway: Gateway, has_arrived: bool) -> None:
     common_ns = max(path.stat().st_ctime_ns for path in gateway.passive_root.rglob("f*"))

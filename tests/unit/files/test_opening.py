@@ -59,6 +59,7 @@ def read_stamps(*paths: Path) -> list[tuple[int, int]]:
     return [(path.lstat().st_ctime_ns, path.lstat().st_mode) for path in paths]
 
 
+@pytest.mark.slow
 def test_one_run_opens_a_whole_theme_and_the_way_to_it(portal: Path) -> None:
     page = make(portal / "theme/lang/odd \n\udce9")
     (moved := portal.parent / "moved").mkdir()
@@ -76,6 +77,7 @@ def test_one_run_opens_a_whole_theme_and_the_way_to_it(portal: Path) -> None:
     assert not run(portal).opened
 
 
+@pytest.mark.slow
 def test_only_the_agent_gains_a_right(portal: Path) -> None:
     scan, blocked = make(portal / "scan"), make(portal / "blocked", 0)
     moved = make(portal.parent / "moved").rename(portal / "moved")
@@ -210,6 +212,7 @@ def test_a_link_that_leads_nowhere_is_refused(portal: Path, target: str) -> None
         find_tree(Files((Tree("portal", str(link)),)), str(link))
 
 
+@pytest.mark.slow
 def test_readers_get_back_what_version_0_9_has_cut(portal: Path) -> None:
     photo, key, intact = make(portal / "month/photo"), make(portal / "site.key"), make(portal / "intact", 0o640)
     for path, rights in ((photo, "r"), (key, "r"), (photo.parent, "rwx")):

@@ -67,6 +67,7 @@ def test_active_gateway_removes_the_folders_of_earlier_passes(tmp_path_factory: 
     files_worker._trackers["portal"].end()
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not all(map(shutil.which, ("rsync", "ssh-keygen"))), reason="not installed: rsync, openssh-client")
 @pytest.mark.own_process
 def test_a_hand_over_waits_until_the_other_gateway_has_the_last_write(
@@ -119,6 +120,7 @@ def test_file_sync_leaves_time_for_conntrackd_in_a_handover(
     assert limits == [waited_s]
 
 
+@pytest.mark.slow
 def test_scan_handles_a_tree_deeper_than_the_recursion_limit(tmp_path: Path) -> None:
     deepest = tmp_path
     for _ in range(1200):

@@ -128,6 +128,7 @@ def test_every_address_passes_a_switch_that_drops_the_end_of_each_round(
     assert passed >= {built.announcements[0] for port in frames.values() for built in (*port.addresses, *port.aliases)}
 
 
+@pytest.mark.slow
 def test_ipv6_announcements_have_the_router_flag_although_forwarding_is_off() -> None:
     from scapy.layers.inet6 import ICMPv6ND_NA
     from scapy.layers.l2 import Ether
@@ -165,11 +166,13 @@ def test_frame_built_from_the_template_parses_in_scapy() -> None:
         assert (probe.src, probe[ARP].psrc, probe[ARP].pdst, probe[ARP].hwsrc) == (ASKER, "0.0.0.0", address, ASKER)
 
 
+@pytest.mark.slow
 def test_thousand_frames_are_built_in_one_request() -> None:
     built = build_frames([FrameRequest(f"10.50.{at // 250}.{at % 250 + 1}", MAC) for at in range(1000)])
     assert len({frames.announcements for frames in built}) == 1000
 
 
+@pytest.mark.slow
 def test_scapy_process_is_reused_and_restarted_after_it_dies() -> None:
     wanted = [FrameRequest("10.0.0.7", MAC)]
     first = list_builder_processes(wanted)
@@ -183,6 +186,7 @@ def test_scapy_process_is_reused_and_restarted_after_it_dies() -> None:
     assert list_builder_processes(wanted) != first
 
 
+@pytest.mark.slow
 def test_scapy_error_is_reported_and_the_next_request_works() -> None:
     with pytest.raises(NetworkError, match="ValueError"):
         build_frames([FrameRequest("no address", MAC)])

@@ -112,6 +112,7 @@ def test_heartbeat_round_trips(sent: Heartbeat) -> None:
     assert heard.beat == sent
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.booleans(), st.booleans()), max_size=8), st.integers(0, 16))
 def test_results_of_questions_round_trip_and_displace_no_fault(results: list[tuple[bool, bool]], faults: int) -> None:
     a = create_codec(A, B)

@@ -159,6 +159,7 @@ def test_link_local_address_is_unique_per_cluster_and_port() -> None:
     assert len({address, derive_link_local("cluster", "lan1"), derive_link_local("another", "lan0")}) == 3
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=64))
 def test_arbitrary_input_is_parsed_or_ignored(data: bytes) -> None:
     parse(data, "fe80::9", 2)

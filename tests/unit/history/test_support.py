@@ -44,6 +44,7 @@ def test_the_support_file_has_every_part_of_both_gateways(pair: Pair) -> None:
     assert list_missing_parts(content) == {("gateway-1", "systemd journal"), ("B", "systemd journal")}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dead", [True, False])
 def test_the_support_file_lists_the_missing_parts_of_a_dead_or_refusing_peer(pair: Pair, dead: bool) -> None:
     if dead:
@@ -56,6 +57,7 @@ def test_the_support_file_lists_the_missing_parts_of_a_dead_or_refusing_peer(pai
     assert content["gateways"][0]["status"]
 
 
+@pytest.mark.slow
 def test_the_support_file_contains_no_secret(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
     hook = "https://hooks.example/services/T0001/Zx81hookpathsecret?token=Qq72querysecret"
     targets = [
@@ -120,6 +122,7 @@ def test_the_support_file_contains_no_secret(pair: Pair, monkeypatch: pytest.Mon
     assert not content["missing"]
 
 
+@pytest.mark.slow
 def test_support_file_contains_no_secret_from_earlier_versions_of_the_settings(pair: Pair) -> None:
     for targets in ([Target("chat", "webhook", "https://hooks.example/in/Zx81", password="signing-Kk91")], []):
         current = pair.world.a.service.settings()
@@ -131,6 +134,7 @@ def test_support_file_contains_no_secret_from_earlier_versions_of_the_settings(p
         assert "Cannot POST [redacted] with [redacted]" in json.dumps(collect_support_file(pair))
 
 
+@pytest.mark.slow
 def test_events_in_the_support_file_name_no_database_row(pair: Pair) -> None:
     # Version 0.2 wrote row values into events.
     pair.record("B", "verify_differs", "critical", "The data differs", "public.session: Ss42")

@@ -46,6 +46,7 @@ def assert_refused(gateway: FakeMachine, options: str, reason: str) -> None:
     assert (result.exit_code, gateway.changes) == (1, [])
 
 
+@pytest.mark.slow
 def test_first_gateway_is_installed_and_creates_the_cluster(gateway: FakeMachine) -> None:
     result = require_success(gateway.setup(CREATE, "y\n"))
     assert result.output.index("Restart firmware.service") < result.output.index("Go ahead?")
@@ -102,6 +103,7 @@ def test_a_second_virtual_ip_is_asked_for(gateway: FakeMachine) -> None:
     assert "Serve the virtual IP 10.0.0.101/24" in plan
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("answers", "role"),
     [
@@ -257,6 +259,7 @@ def test_a_member_whose_agent_is_stopped_is_left_alone(gateway: FakeMachine, opt
         assert_refused(gateway, options, "is in a cluster, but its agent does not answer")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("paired", "options", "reason"),
     [
@@ -274,6 +277,7 @@ def test_a_member_refuses_options_of_another_cluster(
     assert_refused(gateway, options, reason)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [CREATE, JOIN, f"{SYNC} --join 10.0.0.2"])
 def test_a_formed_pair_is_only_checked(gateway: FakeMachine, options: str) -> None:
     gateway.start_agent()

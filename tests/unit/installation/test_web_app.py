@@ -171,6 +171,7 @@ def test_the_workers_directory_counts_only_if_the_caller_points_to_it(
     assert web_app.find("hotel").directory == str(tmp_path)
 
 
+@pytest.mark.slow
 @needs_root
 @pytest.mark.own_process
 def test_setup_names_its_options_if_the_unit_names_no_module(
@@ -311,6 +312,7 @@ def test_the_named_app_chooses_among_several_servers(
     assert web_app.find(named).service == "b"
 
 
+@pytest.mark.slow
 @needs_root
 @pytest.mark.parametrize(
     ("served", "typed", "said"),
@@ -339,6 +341,7 @@ def test_two_units_do_not_block_coverage_and_each_command_advises_what_it_accept
     assert ("--web-unit" in result.output) == ("install" in typed)
 
 
+@pytest.mark.slow
 @needs_root
 @pytest.mark.parametrize(
     ("has_run", "options", "uses_service"), [(True, [], False), (True, ["--web-unit", "a"], True), (False, [], True)]
@@ -447,6 +450,7 @@ def test_what_the_apps_user_can_change_is_named_in_three_lines(home: Path, path:
         assert "chown" not in finding.remedy
 
 
+@pytest.mark.slow
 @needs_root
 @pytest.mark.own_process
 def test_roots_backup_logs_in_as_the_apps_user_and_keeps_its_own_rights_to_files(

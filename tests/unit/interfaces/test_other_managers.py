@@ -155,6 +155,7 @@ def test_scanning_network_config_does_not_hang_on_pipes_symlinks_or_long_files(t
     assert find_other_network_managers(PORTS, ADDRESSES, root) == [OtherNetworkManager("netplan")]
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=300), st.sampled_from(["NETWORK_FILE=", "ADMIN_STATE=configured\nNETWORK_FILE=/etc/", ""]))
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 def test_malicious_content_in_network_config_files_raises_no_error(tmp_path: Path, content: bytes, head: str) -> None:

@@ -9,6 +9,7 @@ from flask_hsmx_cluster.core.linux.packets import ARP_REPLY, ARP_REQUEST, build_
 MAC = "02:00:00:00:00:01"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("address", ["10.0.0.100", "fd00::100"])
 def test_announcements_parse_as_address_claims_and_probes_do_not(address: str) -> None:
     frames = build_frames([FrameRequest(address, MAC)])[0]
@@ -19,6 +20,7 @@ def test_announcements_parse_as_address_claims_and_probes_do_not(address: str) -
     assert parse_frame(frames.probe) == OtherFrame(mac)
 
 
+@pytest.mark.slow
 def test_advertisement_without_a_flow_label_is_the_kernels_answer() -> None:
     frame = build_frames([FrameRequest("fd00::100", MAC)])[0].announcements[0]
     assert not parse_frame(frame[:15] + bytes(3) + frame[18:]).is_unasked
@@ -57,12 +59,14 @@ def test_only_a_redundant_router_may_name_another_mac_than_it_sends_from(
     assert parse_frame(build_frame(target, physical, packet)) == expected
 
 
+@pytest.mark.slow
 def test_redundant_ipv6_router_is_heard_from_its_physical_mac() -> None:
     physical = b"\2\0\0\0\0\7"
     frame = build_frames([FrameRequest("fd00::1", "00:00:5e:00:02:07")])[0].announcements[0]
     assert parse_frame(frame[:6] + physical + frame[12:]) == AddressClaim(physical, "fd00::1")
 
 
+@pytest.mark.slow
 def test_neighbour_advertisement_routed_from_another_network_is_no_address_claim() -> None:
     """A routed advertisement has the router's MAC, which may be the peer's (RFC 4861: hop limit 255)."""
     frame = bytearray(build_frames([FrameRequest("fd00::100", MAC)])[0].announcements[0])

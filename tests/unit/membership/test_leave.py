@@ -63,6 +63,7 @@ def test_gateway_stays_in_the_cluster_if_saving_its_departure_fails(world: World
     assert gateway.service.leave()["peer_informed"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("delivered", [True, False])
 @pytest.mark.parametrize("at", [1, 2])
 def test_a_crash_during_a_leave_leaves_a_consistent_state(world: World, at: int, delivered: bool) -> None:

@@ -110,6 +110,7 @@ START = ("alarm_disk", "warning")
 END = ("alarm_disk", "info")
 
 
+@pytest.mark.slow
 def test_every_kind_of_alarm_waits_for_its_delay_and_leaves_a_start_and_an_end(site: Site) -> None:
     alarms = {Alarm(name, "warning", "It fails.", subject="a_b" * ("*" in name)): kind for name, kind in KINDS.items()}
     for alarm, kind in alarms.items():
@@ -170,6 +171,7 @@ class Journal:
         return [facts for kind, level, facts in self.events if (kind, level) == (f"alarm_{key}", "info")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pause_s", [10, 130, 1000])
 def test_an_alarm_that_flaps_for_days_stores_few_events_and_counts_every_time(pause_s: int) -> None:
     journal = Journal()

@@ -35,6 +35,7 @@ from tests.unit.gateways import (
 # -- settings -----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("author", ["A", "B"])
 def test_saved_settings_apply_on_both_gateways(world: World, author: str) -> None:
     assert world.edited(author, boot_hold_s=7) == {"revision": 3, "delivered": True, "unprobed": 0}
@@ -439,6 +440,7 @@ def test_preflight_runs_on_member_and_standalone_gateways(world: World) -> None:
     assert {check["key"]: check["ok"] for check in report["checked"]}["carrier"] is False
 
 
+@pytest.mark.slow
 def test_event_list_is_limited_to_the_reply_size(world: World) -> None:
     for _ in range(40):
         world.a.store.record("x", "info", "t" * 500, ["e" * 500] * 20)

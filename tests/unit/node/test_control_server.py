@@ -199,6 +199,7 @@ def test_a_truncated_line_is_refused(server: ControlServer) -> None:
     assert "cut off" in send_raw(server, b'{"verb": "sta', close=True)["error"]["message"]
 
 
+@pytest.mark.slow
 def test_client_that_sends_its_request_too_slowly_is_disconnected(
     server: ControlServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -281,6 +282,7 @@ def test_requests_beyond_the_concurrency_limit_are_queued(server: ControlServer,
     assert all(answer["ok"] for answer in answers)
 
 
+@pytest.mark.slow
 def test_incomplete_requests_do_not_block_other_clients(server: ControlServer, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, seconds in (("FAST_READ_TIMEOUT_S", 0.2), ("READ_TIMEOUT_S", 600.0), ("DRAIN_TIMEOUT_S", 600.0)):
         monkeypatch.setattr(control_server, name, seconds)
@@ -400,6 +402,7 @@ def _flood(server: ControlServer, verb: str, address: str) -> None:
     assert taken == [True] * burst + [False] * 20, "the flood itself is limited"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("verb", ["pair", "peer"])
 def test_network_flood_does_not_use_up_the_peers_rate_limit(rated: ControlServer, verb: str) -> None:
     _flood(rated, verb, "192.0.2.9")

@@ -262,6 +262,7 @@ def test_peer_info_pairing_code_and_maintenance_deadline_are_stored(store: NodeS
     assert store.maintenance_until() is None
 
 
+@pytest.mark.slow
 def test_store_is_thread_safe(store: NodeStore) -> None:
     failed: list[BaseException] = []
 

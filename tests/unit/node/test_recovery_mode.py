@@ -83,6 +83,7 @@ def test_any_damage_to_the_store_keeps_the_gateway_out_of_the_cluster(path: Path
     assert "stays out" in result.value.message
 
 
+@pytest.mark.slow
 def test_wrong_value_type_in_any_column_is_detected_as_damage(path: Path) -> None:
     """SQLite stores any value, whatever the column's type."""
     whole = path.read_bytes()
@@ -106,6 +107,7 @@ def test_wrong_value_type_in_any_column_is_detected_as_damage(path: Path) -> Non
     assert tried > 40
 
 
+@pytest.mark.slow
 def test_every_bit_flip_in_the_store_is_detected_or_harmless(path: Path) -> None:
     """Every bit flip that changes the gateway's identity, shared settings or key is detected."""
     store = NodeStore(path)

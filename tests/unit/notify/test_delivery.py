@@ -216,6 +216,7 @@ def run_sender(target: Target) -> dict[str, Any]:
     return process.answer({"target": target.as_dict(), "message": MESSAGE.as_dict()})
 
 
+@pytest.mark.slow
 def test_a_partly_delivered_mail_names_the_refused_recipients() -> None:
     box = FakeMailServer(answers={"rcpt TO:<gone@x.org>": "550 unknown", "rcpt TO:<grey@x.org>": "450 greylisted"})
     with run_mail_server(box, security="none", recipients=("gone@x.org", "here@x.org", "grey@x.org")) as target:
@@ -391,6 +392,7 @@ def test_https_trusts_only_the_pinned_certificate(certificate: Certificate) -> N
         assert len(received) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["bundle", "directory", "SSL_CERT_FILE", "SSL_CERT_DIR"])
 def test_mail_and_webhooks_reach_a_server_behind_the_sites_own_ca(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, place: str
@@ -412,6 +414,7 @@ def test_the_systems_store_needs_no_root_above_what_it_has(tmp_path: Path, monke
     assert len(received) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flaw", own_ca.FLAWS)
 def test_mail_and_webhooks_refuse_a_flawed_certificate(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, flaw: str
@@ -506,6 +509,7 @@ def test_a_syslog_message_is_one_line_of_limited_length() -> None:
 # The sender process
 
 
+@pytest.mark.slow
 def test_the_sender_process_delivers_and_reports_the_result() -> None:
     with run_webhook_server(reply(200)) as (target, received):
         assert SenderProcess(target, MESSAGE).wait() == SendResult(

@@ -7,6 +7,7 @@ from .pair import Pair, pair
 __all__ = ["pair"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("reason", "sent"), [("maintenance", []), ("fault", ["A: event active"]), ("stop", ["A: event active"])]
 )

@@ -98,6 +98,7 @@ def test_a_lost_reply_causes_no_duplicate_notification(pair: Pair) -> None:
     assert lost
 
 
+@pytest.mark.slow
 def test_a_restart_neither_loses_nor_repeats_notifications(pair: Pair) -> None:
     pair.alarms["A"] = ["disk"]
     assert pair.run(30) == ["A: raised disk"]
@@ -110,6 +111,7 @@ def test_a_restart_neither_loses_nor_repeats_notifications(pair: Pair) -> None:
     assert sorted(pair.run(120)) == ["A: event handover_failed", "A: raised database"]
 
 
+@pytest.mark.slow
 def test_an_unreachable_target_raises_an_alarm(pair: Pair) -> None:
     pair.post.refuses = "x.example refuses the connection."
     pair.alarms["A"] = ["disk"]
@@ -133,6 +135,7 @@ def set_mail_recipients(pair: Pair, *recipients: str) -> None:
     pair.world.a.service.propose({**current["settings"], "notify": [target.as_dict()]}, current["revision"])
 
 
+@pytest.mark.slow
 def test_refused_mail_recipient_raises_an_alarm_until_corrected_and_no_mail_is_sent_twice(pair: Pair) -> None:
     set_mail_recipients(pair, "a@x.org", "b@x.org")
     pair.post.warning = "b@x.org is unknown."
@@ -146,6 +149,7 @@ def test_refused_mail_recipient_raises_an_alarm_until_corrected_and_no_mail_is_s
     assert not pair.notifiers["A"].alarms()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("for_ever", [False, True])
 def test_mail_is_resent_only_to_the_temporarily_refused_recipient_even_after_a_restart(
     pair: Pair, for_ever: bool

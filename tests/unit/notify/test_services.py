@@ -228,6 +228,7 @@ def test_a_receiver_that_refuses_everything_is_not_flooded(status: int, requests
     assert (result["ok"], result.get("sent"), len(receiver.requests)) == (False, None, requests)
 
 
+@pytest.mark.slow
 def test_failed_delivery_of_a_split_message_reports_which_notices_had_arrived() -> None:
     statuses = iter([413, 200, 429])
     with Receiver(lambda _: next(statuses)).listen() as target:

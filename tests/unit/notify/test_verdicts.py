@@ -55,6 +55,7 @@ def test_an_outage_waits_only_for_a_trial_that_has_begun(role_s: float, waits: b
     assert tracker.is_settling(5) == waits
 
 
+@pytest.mark.slow
 def test_a_flaw_that_briefly_outlasts_the_spares_return_adds_no_message(
     pair: Pair, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -67,6 +68,7 @@ def test_a_flaw_that_briefly_outlasts_the_spares_return_adds_no_message(
     assert HEADLINES["protected"] in pair.post.subjects[-1]
 
 
+@pytest.mark.slow
 def test_a_planned_failover_is_one_message(pair: Pair) -> None:
     pair.world.a.service.failover()
     pair.world.b.store.record("active", "info", "Became active")
@@ -75,6 +77,7 @@ def test_a_planned_failover_is_one_message(pair: Pair) -> None:
     assert pair.post.subjects == ["[B] EVENT (Guests are online and protected): Became active"]
 
 
+@pytest.mark.slow
 def test_a_critical_alarm_does_not_wait_for_the_proofs_of_a_spare(pair: Pair) -> None:
     """The second turn of a migration follows at once: its maintenance hides the alarm, and a restart its end."""
     pair.restart("A")
@@ -89,6 +92,7 @@ def test_a_critical_alarm_does_not_wait_for_the_proofs_of_a_spare(pair: Pair) ->
     ]
 
 
+@pytest.mark.slow
 def test_a_verdict_that_changes_without_an_alarm_reaches_a_target_for_critical_alarms(pair: Pair) -> None:
     current = pair.world.a.service.settings()
     target = TARGET.as_dict() | {"least": "critical"}
@@ -121,6 +125,7 @@ def test_maintenance_and_a_moment_of_doubt_send_nothing(pair: Pair) -> None:
     assert run(pair, 90, "unprotected") + run(pair, 3, "unknown") + run(pair, 30, "protected") == []
 
 
+@pytest.mark.slow
 def test_a_target_behind_the_dead_line_gets_only_the_present_verdict_and_soon(pair: Pair) -> None:
     pair.post.refuses = "unreachable"
     run(pair, 200, "offline")
@@ -129,6 +134,7 @@ def test_a_target_behind_the_dead_line_gets_only_the_present_verdict_and_soon(pa
     assert "offline" not in pair.post.texts[-1]
 
 
+@pytest.mark.slow
 def test_the_all_clear_survives_a_restart(pair: Pair) -> None:
     run(pair, 30, "offline")
     pair.world.restart("A").heartbeat.role = "active"

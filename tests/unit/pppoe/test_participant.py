@@ -139,6 +139,7 @@ def test_dialling_waits_until_the_other_gateway_had_time_to_end_its_pppoe_sessio
     assert not count_dials(tmp_path)
 
 
+@pytest.mark.slow
 def test_pppd_that_ignores_sigterm_is_killed_and_a_padt_is_sent(make: Make, padts: list[Any]) -> None:
     pppoe = make(DEAF)
     become_active(pppoe)
@@ -290,6 +291,7 @@ def test_settings_change_affects_only_the_changed_connection(make: Make, tmp_pat
     wait_until(lambda: not any(pppoe.status().values()))
 
 
+@pytest.mark.slow
 def test_renamed_connection_is_disconnected_before_it_is_dialled_under_its_new_name(make: Make, tmp_path: Path) -> None:
     pppoe = make(DEAF)
     become_active(pppoe)
@@ -301,6 +303,7 @@ def test_renamed_connection_is_disconnected_before_it_is_dialled_under_its_new_n
     wait_until(lambda: connection_status(pppoe, "glass")["state"] == "up")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("released", [False, True], ids=["silent peer", "handover"])
 def test_the_peers_session_is_terminated_before_dialling_in_every_term(
     make: Make, padts: list[Any], released: bool
@@ -339,6 +342,7 @@ def test_a_session_id_that_another_connection_has_now_is_left_alone(make: Make, 
     assert not padts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", ["exit 1", SEARCHES], ids=["delayed", "searching"])
 @pytest.mark.parametrize("news", ["carrier", "session"])
 def test_a_returned_carrier_or_a_late_report_of_the_peers_session_starts_a_new_attempt(

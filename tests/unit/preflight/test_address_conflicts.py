@@ -95,6 +95,7 @@ def test_failed_probe_is_reported_and_nothing_is_probed_without_new_addresses() 
     assert list(address_conflicts.check_shared_addresses([], probe)) == []
 
 
+@pytest.mark.slow
 def test_saving_settings_probes_only_new_addresses_for_conflicts(world: World) -> None:
     service = world.a.service
     heartbeat = world.a.heartbeat

@@ -150,6 +150,7 @@ def test_change_is_reapplied_on_the_active_gateway_and_marked_applied_where_it_i
     assert [kind for _node, kind, *_rest in pair.events] == ["reapplied"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("receiver", "holder"), [(A, A), (A, B), (B, A), (B, B)])
 def test_bulk_reapply_runs_on_the_active_gateway_and_updates_the_source_quarantine(
     pair: Pair, receiver: str, holder: str, monkeypatch: pytest.MonkeyPatch

@@ -247,6 +247,7 @@ def test_a_renewal_is_discarded_when_the_gateway_leaves_the_cluster(world: World
     assert get_running_renewal(world.b) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_ended", [True, False])
 def test_a_renewal_does_not_come_back_when_a_gateway_leaves_and_joins(world: World, has_ended: bool) -> None:
     world.a.service.renewal_begin("certificate")
@@ -258,6 +259,7 @@ def test_a_renewal_does_not_come_back_when_a_gateway_leaves_and_joins(world: Wor
     assert [RenewalStore(gateway.store.file).load() for gateway in (world.a, world.b)] == [None, None]
 
 
+@pytest.mark.slow
 def test_an_expiring_certificate_is_an_alarm_on_both_gateways(world: World) -> None:
     serve_certificate(world.a, certificate(1, days=20.5))
     serve_certificate(world.b, certificate(2, days=2.5))
@@ -277,6 +279,7 @@ def test_an_expiring_certificate_is_an_alarm_on_both_gateways(world: World) -> N
     assert any(alarm["key"] == "certificate" for alarm in world.a.service.status()["alarms"])
 
 
+@pytest.mark.slow
 def test_a_missing_certificate_is_an_alarm_after_a_delay(world: World) -> None:
     serve_certificate(world.a, None)
     run_job(world.a)

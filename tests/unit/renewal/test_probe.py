@@ -55,6 +55,7 @@ def tls_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[x509.
         yield made, port
 
 
+@pytest.mark.slow
 def test_an_expired_certificate_is_still_read(tls_server: tuple[x509.Certificate, int]) -> None:
     made, port = tls_server
     for fetched in (read_certificate("127.0.0.1", port), by_process(f"127.0.0.1:{port}")):
@@ -97,6 +98,7 @@ def test_certificates_common_name_is_used_if_it_has_no_subject_alternative_names
     assert len(parse(many.public_bytes(serialization.Encoding.DER)).names) == 20
 
 
+@pytest.mark.slow
 def test_probing_a_port_that_serves_no_certificate_reports_an_error() -> None:
     with run_server(says=b"HTTP/1.0 400 Bad Request\r\n\r\n" * 10) as port:
         with pytest.raises(CertificateUnavailable, match="does not answer with TLS"):

@@ -82,6 +82,7 @@ def _any_report(node: str) -> st.SearchStrategy[GatewayReport]:
 _pairs = st.fixed_dictionaries({}, optional={A: _any_report(A), B: _any_report(B)})
 
 
+@pytest.mark.slow
 @given(st.sampled_from(KINDS), _pairs, st.sampled_from([A, B, None]))
 def test_renewal_steps_are_consistent_for_any_combination_of_gateway_states(
     kind: Kind, pair: dict[str, GatewayReport], active: str | None
@@ -101,6 +102,7 @@ def test_renewal_steps_are_consistent_for_any_combination_of_gateway_states(
     assert [step.key for step in progress.steps if step.key == "failover"] == ["failover"]
 
 
+@pytest.mark.slow
 @given(_pairs, st.sampled_from([A, B]))
 def test_failover_is_blocked_without_a_valid_certificate(pair: dict[str, GatewayReport], target: str) -> None:
     served = pair[target].certificate if target in pair else None
@@ -110,6 +112,7 @@ def test_failover_is_blocked_without_a_valid_certificate(pair: dict[str, Gateway
     assert any(finding.blocking for finding in findings) == (not valid)
 
 
+@pytest.mark.slow
 @given(_any_report(A), _any_report(B))
 def test_an_upgrade_is_blocked_only_without_a_common_protocol(report: GatewayReport, other: GatewayReport) -> None:
     common = range(max(report.protocol_least, other.protocol_least), min(report.protocol, other.protocol) + 1)
@@ -247,6 +250,7 @@ _json = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_malformed_reports_and_renewals_are_refused(data: st.DataObject) -> None:
     for parse, valid in (

@@ -43,6 +43,7 @@ def test_text_whose_form_has_a_meaning_is_kept(text: str) -> None:
     assert normalize_expressions(text) == text
 
 
+@pytest.mark.slow
 def test_deep_nesting_is_flattened() -> None:
     depth = 50_000
     assert normalize_expressions("(" * depth + "a" + " OR b)" * depth) == "(a" + " OR b" * depth + ")"

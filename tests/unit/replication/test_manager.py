@@ -80,6 +80,7 @@ def test_interrupted_cleanup_after_leaving_the_cluster_is_completed_once_after_a
     assert replicator.asked == ["forget"]
 
 
+@pytest.mark.slow
 def test_database_keeps_its_cluster_state_if_network_cards_appear_late_at_boot(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -105,6 +106,7 @@ def test_database_keeps_its_cluster_state_if_network_cards_appear_late_at_boot(
         world.close()
 
 
+@pytest.mark.slow
 def test_leave_cleans_up_the_database_before_returning(monkeypatch: pytest.MonkeyPatch) -> None:
     stub_link_checks(monkeypatch)
     with make_memory_directory() as root:

@@ -158,6 +158,7 @@ def test_layout_survives_a_json_round_trip() -> None:
 _JUNK = st.none() | st.booleans() | st.integers() | st.text() | st.lists(st.text() | st.none())
 
 
+@pytest.mark.slow
 @given(
     st.dictionaries(
         st.sampled_from(["name", "columns", "key", "constraints"]),

@@ -70,6 +70,7 @@ class ThrottleModel:
                 return
 
 
+@pytest.mark.slow
 @given(
     clients=st.integers(1, 16),
     each_s=st.floats(0.0002, 0.01),
@@ -90,6 +91,7 @@ def test_write_throttling_lets_a_replica_at_half_speed_catch_up_in_time(
     model.until_caught_up(CATCH_UP_TARGET_S + learnt_s + 2 * (behind_s + written_meanwhile / applies))
 
 
+@pytest.mark.slow
 def test_slow_replica_never_catches_up_without_write_throttling() -> None:
     """Shows that the model needs the throttle."""
     model = ThrottleModel(clients=4, each_s=0.0015, applies=1600, behind=3000)

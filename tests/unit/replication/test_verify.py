@@ -2,12 +2,15 @@
 
 import json
 
+import pytest
+
 from flask_hsmx_cluster.core.rpc.client import MAX_MESSAGE
 from flask_hsmx_cluster.replication.events import derive_events
 from flask_hsmx_cluster.replication.verify.comparison import TableResult, VerifyResult
 from flask_hsmx_cluster.replication.verify.verify_task import serialize_result
 
 
+@pytest.mark.slow
 def test_result_with_many_differing_tables_fits_into_a_message() -> None:
     keys = tuple((f"{number:04}" + "\U0001f600" * 500, "é" * 500) for number in range(1000))
     tables = tuple(TableResult(f"public.t{n}", 1000, ("a", "b"), keys, False, 0) for n in range(300))

@@ -151,6 +151,7 @@ def test_a_chunked_reply_cannot_exceed_the_size_limit(server: Server) -> None:
     assert peak < size / 2
 
 
+@pytest.mark.slow
 def test_a_hanging_server_times_out(server: Server) -> None:
     given_up = threading.Event()
 
@@ -164,6 +165,7 @@ def test_a_hanging_server_times_out(server: Server) -> None:
     given_up.set()
 
 
+@pytest.mark.slow
 def test_request_uses_the_next_route_if_one_stalls_and_later_tries_the_stalled_route_last(server: Server) -> None:
     stalled: set[PeerRoute] = set()
     with socket.create_server((DEAD.remote, server.port)) as mute:
@@ -226,6 +228,7 @@ def test_parse_address_refuses_invalid_input(text: str) -> None:
         parse_address(text, 80)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("drop", [b"X: y\r\n", b"HTTP/1.1 100 Continue\r\n\r\n", b""])
 def test_a_trickling_reply_times_out(drop: bytes) -> None:
     listener = socket.create_server(("127.0.0.2", 0))

@@ -172,6 +172,7 @@ def test_the_decision_core_learns_where_a_check_fails_and_when_it_passes_again(
     assert pair.active.reported == {check: CheckResult.PASSES}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check", ["portal", "dns"])
 def test_guest_fault_causes_no_failover_if_both_gateways_pass_their_self_tests(pair: Pair, check: str) -> None:
     pair.active.closed = pair.passive.closed = {check}
@@ -204,6 +205,7 @@ def test_dhcp_probe_accepts_the_fallback_router_only_until_the_new_address_works
     assert states == ["good", "doubtful", "good", "doubtful"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", ["after_active", "after_passive"])
 def test_self_test_command_runs_on_the_active_and_the_passive_gateway(
     step: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -263,12 +265,14 @@ def test_guest_check_failures_during_an_agent_restart_raise_no_alarm(pair: Pair)
     assert not list(pair.active.monitor.alarms())
 
 
+@pytest.mark.slow
 def test_different_faults_on_both_gateways_cause_only_one_failover(eager_pair: Pair) -> None:
     eager_pair.active.closed = {"portal"}
     eager_pair.passive.broken = {"dhcp"}
     assert eager_pair.count_failovers_within(2000) == 1
 
 
+@pytest.mark.slow
 def test_fault_seen_only_by_the_passive_gateway_causes_a_failover(eager_pair: Pair) -> None:
     eager_pair.active.closed = eager_pair.passive.closed = {"portal"}
     assert eager_pair.count_failovers_within(2000) == 1

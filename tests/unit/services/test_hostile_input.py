@@ -214,6 +214,7 @@ def test_hook_runner_that_exits_with_unread_requests_is_detected_as_down() -> No
         runner.call(0, 20.0, None)
 
 
+@pytest.mark.slow
 def test_calling_a_hook_after_the_hook_runner_exited_raises_app_not_loaded() -> None:
     """A child process of the runner keeps the connection open."""
     runner = Runner()
@@ -329,6 +330,7 @@ def test_runner_survives_hooks_that_fork_block_signals_or_close_descriptors(
     assert within(10, lambda: not find_marked_processes(f"{tmp_path}:app"))
 
 
+@pytest.mark.slow
 @pytest.mark.own_process
 def test_check_that_cannot_start_does_not_stop_other_checks(tmp_path: Path) -> None:
     checks = Checks(Runner())

@@ -70,6 +70,7 @@ def test_component_that_must_never_run_on_both_gateways_starts_in_order_but_stop
     assert steps == ["line before passive", "dhcp before passive"]
 
 
+@pytest.mark.slow
 @pytest.mark.own_process
 def test_role_change_does_not_wait_for_the_tick_of_a_component_that_is_not_awaited() -> None:
     steps: list[str] = []
@@ -166,6 +167,7 @@ def test_participants_start_in_order_and_stop_in_reverse_order() -> None:
     assert sorted(log[6:]) == ["x after_passive", "y after_passive"], "at the same time"
 
 
+@pytest.mark.slow
 @pytest.mark.own_process
 def test_failing_or_hanging_participant_is_reported_and_blocks_no_other() -> None:
     log: list[str] = []
@@ -183,6 +185,7 @@ def test_failing_or_hanging_participant_is_reported_and_blocks_no_other() -> Non
     assert log.index("hangs stop_now") < log.index("hangs after_passive")
 
 
+@pytest.mark.slow
 @pytest.mark.own_process
 def test_queued_activation_steps_are_skipped_after_the_active_role_is_lost() -> None:
     log: list[str] = []
@@ -257,6 +260,7 @@ def test_second_emergency_stop_waits_for_the_first() -> None:
         assert not orchestrator.stop_now()
 
 
+@pytest.mark.slow
 @pytest.mark.own_process
 def test_hanging_hook_blocks_neither_stopping_services_nor_periodic_tasks() -> None:
     log: list[str] = []
@@ -280,6 +284,7 @@ def test_hanging_hook_blocks_neither_stopping_services_nor_periodic_tasks() -> N
     hook.freed.set()
 
 
+@pytest.mark.slow
 @pytest.mark.own_process
 def test_delayed_emergency_stop_does_not_stop_what_the_next_activation_starts() -> None:
     steps: list[str] = []
@@ -302,6 +307,7 @@ def test_delayed_emergency_stop_does_not_stop_what_the_next_activation_starts() 
     assert steps[-3:] == ["stopped", "dhcp before active", "dhcp active"]
 
 
+@pytest.mark.slow
 @pytest.mark.own_process
 def test_abort_of_a_busy_tick_does_not_undo_what_the_passive_role_sets_up() -> None:
     steps: list[str] = []

@@ -132,6 +132,7 @@ def test_leftover_processes_are_found_by_their_environment_marker(tmp_path: Path
     assert within(10, lambda: not find_marked_processes(str(tmp_path)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("padding", [0, 100_000])
 def test_leftover_process_is_found_while_it_changes_its_program(
     tmp_path: Path, padding: int, monkeypatch: pytest.MonkeyPatch
@@ -373,6 +374,7 @@ def test_after_passive_hook_may_outlast_the_drain_and_runs_once(tmp_path) -> Non
     assert (tmp_path / "notes").read_text() == "\n"
 
 
+@pytest.mark.slow
 def test_wait_of_the_first_commits_does_not_count_against_a_hooks_limit(tmp_path) -> None:
     hooks = Hooks(Transition(commits_wait_until=boot_time_s() + 60), Runner())
     hook = {"name": "slow", "step": "after_active", "command": ["/bin/sleep", "0.2"], "limit_s": 0.1}
@@ -408,6 +410,7 @@ def receive_stage_events(client: ServicesClient, seconds: float = 20) -> list[ev
     return pids
 
 
+@pytest.mark.slow
 def test_worker_starts_and_stops_services_on_role_changes_and_stops_them_on_exit(
     link: ServicesProcess, tmp_path: Path
 ) -> None:
@@ -445,6 +448,7 @@ def test_both_gateways_await_their_step_of_a_drain_but_only_the_former_one_drain
     assert (client.drained_at != NEVER) == (stage == BEFORE_PASSIVE)
 
 
+@pytest.mark.slow
 def test_the_watchdog_follows_a_changed_lease_from_its_first_renewal(link: ServicesProcess, tmp_path: Path) -> None:
     client = ServicesClient(link, lambda *_args: None)
     participants = {"services": {"owner": str(tmp_path), "services": [{"name": "x", "run": SLEEP}]}}
@@ -457,6 +461,7 @@ def test_the_watchdog_follows_a_changed_lease_from_its_first_renewal(link: Servi
     assert within(20, lambda: find_marked_processes(f"{tmp_path}:x"))
 
 
+@pytest.mark.slow
 def test_worker_stops_services_when_the_agent_is_silent(link: ServicesProcess, tmp_path: Path) -> None:
     client = ServicesClient(link, lambda *_args: None)
     services = [{"name": "x", "run": SLEEP}]
@@ -578,6 +583,7 @@ def test_hook_runner_exit_is_detected_even_if_its_child_processes_survive(
         hooks.configure({})
 
 
+@pytest.mark.slow
 @pytest.mark.own_process
 def test_health_check_that_runs_a_command_reports_whether_the_command_succeeded(tmp_path: Path) -> None:
     checks = Checks(Runner())

@@ -49,6 +49,7 @@ def test_only_a_revision_that_uses_the_setting_is_stored_as_json_until_the_gatew
     assert count_json_rows(world.b) == 0  # It may hold passwords.
 
 
+@pytest.mark.slow
 def test_after_going_back_the_revisions_with_a_later_setting_are_left_out(world: World) -> None:
     later = save(world.a, 300)
     reset = save(world.a, 60)

@@ -50,6 +50,7 @@ def both_have_links(world: World, addresses: tuple[str, str]) -> bool:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("author", ["A", "B"])
 def test_both_links_can_be_changed_in_one_revision(world: World, author: str) -> None:
     assert change_links(world, author, NEW)["delivered"]
@@ -79,6 +80,7 @@ def test_peer_that_missed_a_link_change_is_reached_at_its_old_link_addresses(
     assert both_have_links(world, NEW)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", [1, 2, 3, 4])
 def test_settings_converge_whichever_message_is_lost(world: World, lost: int) -> None:
     count = 0
@@ -168,6 +170,7 @@ def list_names(world: World) -> list[set[str]]:
     return [{node["name"] for node in each.service.settings()["settings"]["nodes"]} for each in (world.a, world.b)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("renamed", "AB")
 def test_both_gateways_learn_a_new_host_name(world: World, renamed: str) -> None:
     follow_name = rename(world, renamed)

@@ -245,6 +245,7 @@ def test_alias_file_in_an_unknown_encoding_is_refused(encoding: str) -> None:
         alias_import.decode_file("10.0.0.7;Küche\r\n".encode(encoding))
 
 
+@pytest.mark.slow
 def test_garbled_alias_lists_raise_only_validation_errors() -> None:
     draw = random.Random(1)
     samples = [text for texts in (*CLEAR.values(), *UNCLEAR.values()) for text in texts if len(text) < 200]

@@ -88,6 +88,7 @@ def test_point_to_point_and_host_prefixes_are_accepted(text: str) -> None:
     assert addressing.find_address_fault(ip_interface(text)) == ""
 
 
+@pytest.mark.slow
 @given(st.ip_addresses(), st.integers(0, 128))
 def test_address_validation_never_raises(address: object, length: int) -> None:
     interface = ip_interface(f"{address}/{min(length, 32) if ':' not in str(address) else length}")

@@ -15,6 +15,7 @@ def store_event_and_read_user(gateway: Gateway, kind: str, text: str) -> str:
     return gateway.store.events()[0]["user"]
 
 
+@pytest.mark.slow
 def test_settings_revision_and_its_events_record_the_user_who_saved_it(world: World) -> None:
     with user.act_as("Zoë <b>"):
         world.edited("B", boot_hold_s=9)

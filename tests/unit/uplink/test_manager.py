@@ -44,6 +44,7 @@ def test_a_dead_line_is_critical_after_ten_seconds_until_a_guest_is_served(pair)
     assert (pair.alarms(), pair.a.observed.networks) == ("", (Traffic("lan0", served=True, guests=1),))
 
 
+@pytest.mark.slow
 def test_one_served_guest_outweighs_any_number_of_unanswered_ones(pair):
     for _ in range(10):
         pair.run(1, left=range(100), served=[200])
@@ -122,6 +123,7 @@ def test_a_served_guest_whose_dns_fails_only_since_the_failover_is_counted(pair,
     assert pair.b.observed.networks[0].formerly_served == formerly_served
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("result", [failing(Step.FORWARD), PORTAL])
 def test_an_outage_outlasts_its_failover_until_a_guest_is_served(pair, result):
     pair.run(1, served=[1, 2, 3])
@@ -143,6 +145,7 @@ def test_a_sample_counts_for_one_term_only(pair):
     assert pair.b.observed.networks == (Traffic("lan0", trying=1),)
 
 
+@pytest.mark.slow
 def test_the_sample_is_bounded_and_covers_every_network(pair):
     pair.settings = TWELVE
     for network in range(12):
@@ -290,6 +293,7 @@ def test_a_test_that_the_peer_passed_before_it_went_out_of_reach_is_no_evidence(
     assert (pair.a.verdict, pair.b.proof().state) == (CheckResult.FAILS_HERE, "untested")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("on_peer", "verdict"), [(failing(), CheckResult.PASSES_ON_PEER), (failing(Step.ROUTER), CheckResult.FAILS_ON_BOTH)]
 )
@@ -343,6 +347,7 @@ def test_what_the_active_gateway_does_not_pass_either_is_untested(pair, on_activ
     assert text in pair.b.proof().text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("result", [failing(), failing(Step.NAT), CannotInject("No packets can be injected.")])
 def test_many_networks_are_tested_in_short_runs_with_no_pause_until_each_has_a_result(pair, result):
     networks = tuple(Network(ip_interface(f"172.20.{n}.1/24"), f"lan{n}") for n in range(1, 251))
@@ -357,6 +362,7 @@ def test_many_networks_are_tested_in_short_runs_with_no_pause_until_each_has_a_r
         assert counts == [*range(1, 251, 32), 251]
 
 
+@pytest.mark.slow
 def test_routine_tests_are_not_repeated_in_each_of_those_runs(pair):
     networks = tuple(Network(ip_interface(f"172.20.{n}.1/24"), f"lan{n}") for n in range(1, 251))
     pair.settings = replace(SETTINGS, networks=networks)
