@@ -7,7 +7,7 @@ Each process loads one file of each feature that has it:
 - ``web.py``, in the web app, has ``register(blueprint)``.
 - ``rest.py``, in the web app, adds to the REST API what the declarations cannot say.
 - ``participant.py``, in the services worker, follows the role.
-- ``replicator.py``, in the replicator, has ``create_handlers(databases)``.
+- ``replicator_handlers.py``, in the replicator, has ``create_handlers(databases)``.
 - ``titles.py``, in the web app and on the command line, gives its events a title.
 
 A command loads only the module that ``cli/catalog.py`` names for it.
@@ -46,7 +46,9 @@ FEATURES = (
 )
 
 
-def load(part: Literal["api", "agent", "web", "rest", "participant", "replicator", "titles"]) -> list[ModuleType]:
+def load(
+    part: Literal["api", "agent", "web", "rest", "participant", "replicator_handlers", "titles"],
+) -> list[ModuleType]:
     """Import the module of the given name from each feature that has one, and return the modules in feature order."""
     names = (f"{__package__}.{feature}.{part}" for feature in FEATURES)
     return [import_module(name) for name in names if find_spec(name)]

@@ -48,6 +48,7 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
         self._is_member = is_member
         self._is_configured = False
         self._port = ""
+        self._port_found_for: float | None = None
 
     def periodic_jobs(self) -> Periodic:
         return {"arbiter": (SET_UP_INTERVAL_S, self.set_up)}
@@ -63,8 +64,9 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
             if not self._is_configured:
                 self._worker.send(api.Configure(stated=self._config.to_json()), within_s)
                 self._is_configured = True
-        if self._client.answers or not self._port:  # the fault that silences it may take its route away
-            self._port = _find_port(self._config.endpoints)
+        # Only when it begins to answer, because the fault that silences it may take its route away.
+        if self._client.answers and self._port_found_for != (since := self._client.since):
+            self._port, self._port_found_for = _find_port(self._config.endpoints), since
         return "answers" if self._client.answers else "does not answer"
 
     @provides(api.STATUS)

@@ -15,6 +15,8 @@ from .gaps import GatewayTimeline
 
 #: Names a fault alike for both gateways: the key of its alarm, and the node id of the gateway that has it, if one.
 _FaultId = tuple[str, str]
+#: One switch or one uplink gives these alarms to several ports at once.
+_KINDS_OF_ALL_PORTS = ("routing_*", "unreachable_*", "uplink_*", "silence_*")
 
 
 @dataclass(eq=False)
@@ -60,7 +62,8 @@ def list_faults(events: Sequence[EventHeader], lanes: Mapping[str, GatewayTimeli
         kind, _, of_peer = identify(key)
         if kind.is_shared or key in ("peer", "hold"):
             return "peer" if key == "hold" else key, ""
-        return key.removeprefix(PEER_PREFIX), next((each for each in members if each != node), "") if of_peer else node
+        name = kind.name if kind.name in _KINDS_OF_ALL_PORTS else key.removeprefix(PEER_PREFIX)
+        return name, next((each for each in members if each != node), "") if of_peer else node
 
     groups = defaultdict[_FaultId, list[list[AlarmReport]]](list)
     for report in _list_reports(events, lanes):
@@ -112,6 +115,8 @@ def _list_reports(events: Sequence[EventHeader], lanes: Mapping[str, GatewayTime
 
 
 def _is_same_time(earlier: AlarmReport, later: AlarmReport) -> bool:
+    if identify(earlier.key).subject != identify(later.key).subject:
+        return later.start.at - earlier.start.at <= CAUSE_DELAY_S
     return later.start.at < earlier.until and (earlier.start.node, earlier.key) != (later.start.node, later.key)
 
 

@@ -70,7 +70,7 @@ def would_conflict_resolution_disconnect_client(request: ResolveConflict, addres
         return False
     mine, theirs = differences.get_conflict_revisions(current)
     kept = mine if request.keep == "mine" else theirs
-    return any(
-        address in differences.map_removed_to_new_addresses(current["settings"], kept["settings"], address)
+    return any(  # The map is cut short, so each address asks to come first in it.
+        address in differences.map_removed_to_new_addresses(current["settings"], kept["settings"], [address])
         for address in addresses
     )

@@ -1,10 +1,9 @@
 """Finds the root cause of each alarm. The rules read kinds, roles and ports, never a text."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NotRequired, TypedDict
 
 from ..arbiter.api import ArbiterStatus
-from ..core.health.alarm_events import CAUSE_DELAY_S
 from ..core.health.alarm_kinds import DATABASE_DOWN, LINK_KINDS, NO_CABLE, PEER_ABSENT, PEER_PREFIX, AlarmKind, identify
 from ..core.health.alarms import PLANNED
 from ..core.health.status import AlarmStatus, GuestPathStatus, PathStatus, PeerStatus, RoleStatus
@@ -24,8 +23,6 @@ _GUEST_CHECK_CAUSES = {
     "dns": ("uplink_*",),
     "uplink": ("routing_*", "unreachable_*", "uplink_*"),
 }
-#: One switch or one uplink gives these alarms to several ports at once.
-_FAULTS_OF_ALL_PORTS = ("routing_*", "unreachable_*", "uplink_*", "silence_*")
 #: After a failover for a fault, the former active gateway may need this many seconds until it confirms writes.
 _REJOIN_S = 20.0
 #: Replication and copies may need this many seconds to move between the sync link and the backup link.
@@ -61,7 +58,7 @@ def assign_root_causes(alarms: Sequence[AlarmStatus], status: AlarmContext) -> l
     if planned:
         direct |= {alarm["key"]: "maintenance" for alarm in planned}
         alarms = [_build_maintenance_alarm(status, max(alarm["since_s"] for alarm in planned)), *alarms]
-    return [{**alarm, "cause": _find_root_cause(alarm["key"], direct, by_key)} for alarm in alarms]
+    return [{**alarm, "cause": _find_root_cause(alarm["key"], direct)} for alarm in alarms]
 
 
 def _downgrade_restored_database_alarm(alarms: Sequence[AlarmStatus], status: AlarmContext) -> Sequence[AlarmStatus]:
@@ -72,17 +69,21 @@ def _downgrade_restored_database_alarm(alarms: Sequence[AlarmStatus], status: Al
     return [{**alarm, "severity": "warning"} if alarm["key"] == key else alarm for alarm in alarms]
 
 
-def _find_root_cause(key: str, direct: Mapping[str, str | None], by_key: Mapping[str, AlarmStatus]) -> str | None:
-    """Follow the chain of causes to the root cause. Of alarms that could cause each other, that is the oldest."""
+def _find_root_cause(key: str, direct: Mapping[str, str | None]) -> str | None:
+    """Follow the chain of causes to the root cause. Alarms whose causes form a cycle get none."""
     chain = [key]
-    while (cause := direct.get(chain[-1])) is not None and cause not in chain:
+    while (cause := direct.get(chain[-1])) is not None:
+        if cause in chain:
+            return None
         chain.append(cause)
-    root = max(sorted(chain[chain.index(cause) :]), key=lambda each: by_key[each]["since_s"]) if cause else chain[-1]
-    return None if root == key else root
+    return chain[-1] if len(chain) > 1 else None
 
 
 def _find_direct_cause(alarm: AlarmStatus, by_key: Mapping[str, AlarmStatus], status: AlarmContext) -> str | None:
-    for candidate in (*_list_candidates(alarm["key"], status), *_list_causes_among(by_key, alarm["key"], status)):
+    for candidate in (
+        *_list_candidates(alarm["key"], status),
+        *_list_faults_before_rejoin(by_key, alarm["key"], status),
+    ):
         cause = by_key.get(candidate)
         if cause and (candidate in PLANNED or cause["severity"] == "critical" or alarm["severity"] != "critical"):
             return candidate
@@ -91,15 +92,12 @@ def _find_direct_cause(alarm: AlarmStatus, by_key: Mapping[str, AlarmStatus], st
     return NO_CABLE if is_moving and is_new else None
 
 
-def _list_causes_among(keys: Mapping[str, AlarmStatus], key: str, status: AlarmContext) -> list[str]:
-    """Return the possible causes of an alarm that may be about any port."""
+def _list_faults_before_rejoin(keys: Iterable[str], key: str, status: AlarmContext) -> list[str]:
+    """Just after a failover, writes are confirmed alone because of the fault that has moved the role."""
     kind, _, of_peer = identify(key)
-    if kind.name == "degraded" and status["node"]["since_s"] < _REJOIN_S:
-        return [other for other in keys if (read := identify(other)).kind.stops and read.of_peer != of_peer]
-    if kind.name in _FAULTS_OF_ALL_PORTS:
-        together = (other for other in keys if abs(keys[other]["since_s"] - keys[key]["since_s"]) <= CAUSE_DELAY_S)
-        return sorted(other for other in together if other < key and identify(other)[::2] == (kind, of_peer))
-    return []
+    if kind.name != "degraded" or status["node"]["since_s"] >= _REJOIN_S:
+        return []
+    return [other for other in keys if (read := identify(other)).kind.stops and read.of_peer != of_peer]
 
 
 def _list_candidates(key: str, status: AlarmContext) -> list[str]:
@@ -131,8 +129,6 @@ def _list_causes(kind: AlarmKind, subject: str, status: AlarmContext) -> list[st
         earlier = names[: names.index(subject)] if subject in names else []
         causes += [f"path_{other}" for other in (earlier if kind.name == "path_*" else names)]
         causes += [kind.name.replace("*", other) for other in earlier]
-    elif kind.name == "silence_*":
-        causes += [f"path_{path['name']}" for path in paths if path["port"] == port]
     elif kind.name == "uplink_*" and (guest_path := status.get("guest_path")):
         causes += [f"carrier_{uplink}" for uplink in guest_path["uplinks"]]
     elif kind.name == "arbiter" and (arbiter := status.get("arbiter")):

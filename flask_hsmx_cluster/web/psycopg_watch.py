@@ -1,4 +1,8 @@
-"""Leaves psycopg alone until a request for the cluster's views meets or causes a read-only gateway."""
+"""Decides when psycopg is patched to drop the host's refused writes (:mod:`.dropped_writes`).
+
+The cluster's views need that on a read-only gateway. psycopg stays as it is until a request for them meets such a
+gateway, or makes one.
+"""
 
 import sys
 from contextlib import suppress
@@ -57,7 +61,7 @@ def _check_after_change(_app: Flask) -> None:
 
 def _catch_up(_app: Flask, error: BaseException) -> None:
     """The gateway has become read-only since the agent was asked. Let the client repeat a request that only reads."""
-    if not isinstance(error, SQLAlchemyError) and _may_need_patch():
+    if not isinstance(error, SQLAlchemyError) and _may_need_patch():  # SQLAlchemy's writes are dropped without it
         dropped_writes.patch_psycopg()
         if request.method in ("GET", "HEAD"):
             after_this_request(_repeat_request)

@@ -87,7 +87,7 @@ def test_the_agent_loads_neither_flask_nor_scapy_nor_psycopg():
 @pytest.mark.slow
 def test_the_replicator_does_not_load_sqlalchemy():
     """That would cost 11 MB, and a third of its start-up time."""
-    modules = f"{NAME}.replication.in_replicator.worker, {NAME}.quarantine.replicator"
+    modules = f"{NAME}.replication.in_replicator.worker, {NAME}.quarantine.replicator_handlers"
     code = f"import sys, {modules}; print('sqlalchemy' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout == "False\n"
 

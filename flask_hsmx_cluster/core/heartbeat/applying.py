@@ -59,8 +59,8 @@ def open_watched_ports(membership: Membership, ports: Mapping[str, Port]) -> dic
     """Open the ports on which the virtual IPs are watched."""
     by_port = topology.group_held_addresses_by_port(membership)
     return {
-        name: _open_watched_port(ports[name], shared, by_port[name], virtual_mac(membership.settings.cluster_id, name))
-        for name, shared in topology.list_watched_addresses(membership.settings).items()
+        name: _open_watched_port(ports[name], watched, by_port[name], virtual_mac(membership.settings.cluster_id, name))
+        for name, watched in topology.list_watched_addresses(membership.settings).items()
         if name in ports
     }
 
@@ -113,9 +113,9 @@ def migrate_addresses(old: NodeRuntime, new: NodeRuntime) -> None:
     gone = [address for address in old.lease.addresses if address not in kept]
     gone_routes = [route for route in old.lease.routes if route not in routes]
     if gone or gone_routes:
-        AddressLease(new.requests, gone, 2, gone_routes).release()
+        AddressLease(new.requests, gone, lease_s=2, routes=gone_routes).release()
     if new.holds_addresses():
-        new.remember_term(new.core.term)  # the new settings may have reset the term's ``asked`` flag
+        new.remember_term(new.core.term)  # new settings may have reset the note that an operator chose this gateway
         new.perform([events.Renew(), events.Announce()])
         new.reconcile()  # restore the address order, because the kernel lists new addresses last
 

@@ -26,6 +26,7 @@ def compare_schemas(connection: Connection, peer: Connection, scope: Scope, name
     with translate_errors(Sentence("The tables of the two gateways cannot be compared")):
         sent = read_published_tables(peer, PUBLICATIONS, scope)
         declared = {(table.schema, table.table): table for table in table_checks.build_table_specs(scope)}
+        # A table that is not declared here is read with all its columns.
         local_tables = [declared.get((table.schema, table.table)) or replace(table, columns=None) for table in sent]
         findings = compare_layouts(
             table_checks.read_layouts(peer, sent), table_checks.read_layouts(connection, local_tables), peer_name, name

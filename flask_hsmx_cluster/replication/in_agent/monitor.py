@@ -53,7 +53,7 @@ class DatabaseMonitor(AgentPart):
 
         Without an answer, keep the last value.
         """
-        if self._cluster.revision_state() is None:
+        if self._cluster.revision_state() is None:  # it is in no cluster
             self.condition = DatabaseCondition.SOUND
         elif self.problem:
             with suppress(ClusterError):

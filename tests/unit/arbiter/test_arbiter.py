@@ -532,6 +532,7 @@ def test_arbiters_answer_includes_the_time_at_which_it_was_requested(arbiter_cli
 def test_status_and_alarm_follow_the_arbiters_reachability(arbiter_client: Any) -> None:
     arbiter, manager, _model, server = arbiter_client
     assert within(20, lambda: arbiter.receive() == [] and arbiter.answers)
+    manager.set_up()
     assert manager.status({"arbiter": None}) == {
         **manager.status({"arbiter": None}),
         "required": True,

@@ -179,7 +179,8 @@ def test_a_cause_that_is_long_over_folds_nothing() -> None:
 
 def test_a_cause_that_is_stored_after_its_consequence_still_folds_it() -> None:
     events = (
-        *make_alarm_events("A", "unreachable_lan1", 0, 1, follows="unreachable_lan0"),
+        *make_alarm_events("A", "unreachable_lan1", 0, 1, follows="routing_lan1"),
+        *make_alarm_events("A", "routing_lan1", 1.1, 35),
         *make_alarm_events("A", "unreachable_lan0", 0.1, 1, follows="routing_lan0"),
         *make_alarm_events("A", "routing_lan0", 1, 35),
     )
@@ -512,3 +513,10 @@ def test_only_an_alarms_own_event_says_that_maintenance_explains_it(is_planned: 
     [incident] = summarize_incidents(announcement, *make_alarm_events("A", "peer", 10, 40, maintenance=is_planned))
     assert incident["severity"] == ("info" if is_planned else "critical")
     assert text.describe_incident(incident).startswith("In maintenance") == is_planned
+
+
+@pytest.mark.parametrize("kind", ["uplink", "silence", "routing", "unreachable"])
+@pytest.mark.parametrize(("later_s", "lines"), [(1, 1), (10, 2)])
+def test_ports_that_lose_their_way_together_have_one_line(kind: str, later_s: float, lines: int) -> None:
+    events = *make_alarm_events("A", f"{kind}_lan0", 0, 30), *make_alarm_events("A", f"{kind}_lan1", later_s, 30)
+    assert len(summarize_incidents(*events)) == lines

@@ -66,9 +66,7 @@ def causes(*keys, roles=("active", "passive"), maintenance="", since_s=600.0):
         ("state_disk", "disk", "conntrack"),
         ("carrier_lan0", "arbiter"),
         ("peer_carrier_lan0", "peer_arbiter"),
-        ("uplink_lan0", "uplink_lan1"),
-        ("silence_lan0", "silence_lan1"),
-        ("routing_lan0", "routing_lan1", "routing_wan0", "standby_uplink"),
+        ("routing_lan0", "standby_uplink"),
         ("peer_missing_lan0", "peer_guests_dhcp", "peer_uplink_lan0"),
     ],
     ids=lambda keys: keys[0],
@@ -87,13 +85,6 @@ def test_a_short_pause_of_confirmed_writes_follows_from_what_has_moved_the_role_
     assert causes(fault, pause, since_s=600)[pause] is None
 
 
-@pytest.mark.parametrize("kind", ["uplink", "silence", "routing", "unreachable"])
-def test_two_ports_that_fail_one_after_the_other_have_two_faults(kind):
-    alarms = [alarm(f"{kind}_lan0", since_s=60.0), alarm(f"{kind}_lan1", since_s=5.0)]
-    status = {"node": {"role": "active"}, "peer": None, "paths": []}
-    assert [each["cause"] for each in assign_root_causes(alarms, status)] == [None, None]
-
-
 @pytest.mark.parametrize(
     "keys",
     [
@@ -101,6 +92,8 @@ def test_two_ports_that_fail_one_after_the_other_have_two_faults(kind):
         ("peer", "stale", "quarantine_b", "wal_kept"),
         ("database", "guests_dhcp"),
         ("carrier_lan1", "arbiter"),
+        ("unreachable_lan0", "unreachable_lan1"),  # each may need another remedy
+        ("disk", "conntrack_full", "conntrack_events"),
         ("path_sync", "files_failed_portal"),
         ("routing_lan0", "uplink_lan0"),  # a warning would hide a critical alarm
         ("of_a_later_version", "peer_of_a_later_version"),
@@ -109,23 +102,6 @@ def test_two_ports_that_fail_one_after_the_other_have_two_faults(kind):
 )
 def test_independent_alarms_are_not_grouped(keys):
     assert causes(*keys) == dict.fromkeys(keys)
-
-
-@pytest.mark.parametrize("silence", ["silence_lan0", "peer_silence_lan0"])
-@pytest.mark.parametrize(
-    ("severity", "since_s", "link_leads"), [("warning", 4, True), ("warning", 9, False), ("critical", 4, False)]
-)
-def test_of_a_lost_link_and_silent_guests_the_older_leads_unless_the_other_is_critical(
-    silence, severity, since_s, link_leads
-):
-    alarms = [alarm("path_service", since_s=8), alarm(silence, severity=severity, since_s=since_s)]
-    status = {
-        "node": {"role": "active"},
-        "peer": None,
-        "paths": [{"name": "service", "kind": "service", "port": "lan0"}],
-    }
-    expected = [None, "path_service"] if link_leads else [silence, None]
-    assert [each["cause"] for each in assign_root_causes(alarms, status)] == expected
 
 
 def test_every_grouped_alarm_leads_to_a_visible_root_cause():
