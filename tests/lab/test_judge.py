@@ -4,7 +4,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.tools.judge import lines
 from tests.tools.judge.lab import stage
 from tests.tools.judge.run import play_episode
 from tests.tools.judge.schedule import SCENARIOS, Episode, Fault, Site, Step
@@ -21,7 +20,6 @@ STEPS = (
 #: The violations that a busy machine can cause. So can a cut just after an upload: files are copied afterwards.
 BY_LOAD = {"offline", "moved for nothing", "swings", "false alarm", "wrong headline", "file out of service"}
 BY_LOAD |= {"outage not in the history", "history invents an outage"}
-BY_LOAD |= {lines.MISSING, lines.WRONG_LENGTH, lines.INVENTED, lines.SCATTERED}
 
 
 @pytest.mark.parametrize("site", stage.SITES, ids=lambda site: site.name)
