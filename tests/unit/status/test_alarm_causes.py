@@ -63,7 +63,7 @@ def causes(*keys, roles=("active", "passive"), maintenance="", since_s=600.0):
         ("peer_apply_stopped", "peer_schema_column_missing", "degraded"),
         ("loss_service", "loss_lan0 (Ethernet)"),
         ("services", "service_DHCP"),
-        ("state_disk", "disk", "conntrack"),
+        ("state_disk", "disk", "conntrack", "files", "files_failed_portal"),
         ("carrier_lan0", "arbiter"),
         ("peer_carrier_lan0", "peer_arbiter"),
         ("routing_lan0", "standby_uplink"),
