@@ -4,7 +4,11 @@ from collections.abc import Iterator
 
 import pytest
 
+from flask_hsmx_cluster import features
+
 from .gateways import World, start_formed_world
+
+features.load("api")  # Otherwise the kinds of alarm would depend on which tests are collected.
 
 
 @pytest.fixture

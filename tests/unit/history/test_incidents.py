@@ -520,3 +520,12 @@ def test_only_an_alarms_own_event_says_that_maintenance_explains_it(is_planned: 
 def test_ports_that_lose_their_way_together_have_one_line(kind: str, later_s: float, lines: int) -> None:
     events = *make_alarm_events("A", f"{kind}_lan0", 0, 30), *make_alarm_events("A", f"{kind}_lan1", later_s, 30)
     assert len(summarize_incidents(*events)) == lines
+
+
+def test_a_fault_keeps_its_line_during_an_outage_that_names_another_cause() -> None:
+    outages = *make_outage_events("A", 0, 40, "uplink_lan0"), *make_outage_events("B", 10, 14, "carrier_wan0")
+    incidents = summarize_incidents(*outages, *make_alarm_events("B", "carrier_wan0", 10, 38))
+    assert [(each["kind"], each["cause"]) for each in incidents] == [
+        ("guests_offline", "uplink_lan0"),
+        ("alarm_carrier_wan0", "carrier_wan0"),
+    ]

@@ -258,15 +258,16 @@ def test_a_database_that_is_still_starting_is_part_of_the_absence(site: Site, up
 
 
 @pytest.mark.parametrize(("earlier_s", "follows"), [(1, "path_service"), (8, "path_service"), (600, None)])
-def test_silent_guests_lead_on_the_page_but_follow_from_a_link_just_lost_in_the_history(
-    site: Site, monkeypatch: pytest.MonkeyPatch, earlier_s: float, follows: str | None
+@pytest.mark.parametrize("doubt", ["silence", "unseen"])
+def test_a_doubt_leads_on_the_page_but_follows_from_a_link_just_lost_in_the_history(
+    site: Site, monkeypatch: pytest.MonkeyPatch, doubt: str, earlier_s: float, follows: str | None
 ) -> None:
     monkeypatch.setattr(alarm_causes, "_find_port_by_name", lambda *_: "lan0")
     link = Alarm("path_*", "warning", "No heartbeats arrive.", subject="service")
     site.hold(earlier_s, link)
-    site.hold(5, link, Alarm("silence_*", "warning", "The guests are silent.", subject="lan0"))
-    assert list_causes(site) == {"alarm_path_service": None, "alarm_silence_lan0": follows}
-    assert [alarm["cause"] for alarm in site.world.a.service.status()["alarms"]] == ["silence_lan0", None]
+    site.hold(5, link, Alarm(f"{doubt}_*", "warning", "Guests may be cut off.", subject="lan0"))
+    assert list_causes(site) == {"alarm_path_service": None, f"alarm_{doubt}_lan0": follows}
+    assert [alarm["cause"] for alarm in site.world.a.service.status()["alarms"]] == [f"{doubt}_lan0", None]
 
 
 def test_replication_that_is_still_being_set_up_follows_from_the_join(site: Site) -> None:
