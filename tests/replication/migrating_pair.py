@@ -17,6 +17,7 @@ from sqlalchemy.exc import DBAPIError
 from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher
 from flask_hsmx_cluster.core.rpc.request import PeerRequest, WorkerRequest
 from flask_hsmx_cluster.errors import ClusterError, PeerUnavailable, RequestRefused
+from flask_hsmx_cluster.quarantine.replicator_handlers import create_handlers
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.in_replicator.replicator import Replicator
 from flask_hsmx_cluster.replication.in_replicator.worker import ReplicatorDispatcher
@@ -85,7 +86,7 @@ class Gateway:
 
     def ask(self, verb: str, **arguments: Any) -> Any:
         """Send a request to the replicator by its wire name."""
-        handlers = ReplicatorDispatcher(self.replicator)
+        handlers = ReplicatorDispatcher(self.replicator, *create_handlers(self.replicator.databases))
         return handlers.dispatch(handlers.read(verb, arguments))
 
     def send(self, request: WorkerRequest[Any], _timeout_s: float = 0) -> Any:
