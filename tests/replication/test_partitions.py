@@ -66,6 +66,8 @@ class Partitioned(TwoGateways):
         for each in (self.a, self.b):
             write_fence.arm(each.connection, self.scope)
             access.grant_peer_privileges(each.connection)
+        # As at a promotion. A server that has sent rows without a number looks restored, depending on how it started.
+        timelines.assign_server_run_number(self.a.connection, self.a.id)
         write_fence.grant_lease(self.a.connection, 1, 1e9)
         self.write("INSERT INTO sale VALUES (10, 1)")
         self.follow()
