@@ -68,10 +68,6 @@ class GatewayRouter(AgentPart):
         settings = self._cluster.settings()
         return {node.node_id: node.name for node in settings.nodes} if settings else {}
 
-    def peer_name(self) -> str:
-        peer = self._cluster.peer()
-        return peer.name if peer else Sentence("the other gateway")
-
 
 class NoDatabaseRequestHandler:
     """Refuses all quarantine requests on a gateway that runs without a replicator."""
