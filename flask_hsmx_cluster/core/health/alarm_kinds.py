@@ -220,7 +220,7 @@ declare_alarms(
         caused_by=(*PEER_ABSENT, *DATABASE_DOWN, *PEER_DATABASE_DOWN, *PEER_NOT_APPLYING, "data_behind", NO_CABLE),
     ),
     #: This gateway accepts writes, although its data may be outdated. Fix: Bring the other gateway back, or replace it.
-    AlarmKind("stale", Sentence("data may be outdated"), risk=None),
+    AlarmKind("stale", Sentence("data may be outdated"), risk=None, delay_s=3),  # after a wait, files follow the rows
     #: Guests are served, but writes wait for a gateway that may have newer data. Fix: Bring it back. If it is dead,
     #: press *Take over anyway*, or run ``flask cluster take-over``.
     AlarmKind("stale_wait", Sentence("waiting, data may be outdated"), risk=None, stops="some"),

@@ -222,6 +222,14 @@ def test_a_length_is_that_of_the_fault_and_not_of_its_alarm() -> None:
     assert journal.list_ends() == [{"times": 1, "lasted_s": 14}]
 
 
+@pytest.mark.parametrize(("seconds", "ends"), [(2, []), (10, [{"times": 1, "lasted_s": 10}])])
+def test_files_that_follow_the_awaited_rows_at_once_are_no_outdated_data(seconds, ends) -> None:
+    journal = Journal()
+    journal.hold(seconds, Alarm("stale", "critical", "The other gateway may have newer data."))
+    journal.hold(5)
+    assert journal.list_ends("stale") == ends
+
+
 def test_a_fault_that_ended_unseen_has_no_length_and_does_not_lengthen_the_next() -> None:
     journal = Journal()
     cable = Alarm("path_sync", "warning", "It is silent.")
