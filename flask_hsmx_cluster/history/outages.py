@@ -211,10 +211,10 @@ class OutageRecorder(Manager):
 
     def _begin(self, text: str, noticed_s: float, facts: EventFacts) -> _Outage:
         """Date an outage from the guests' last answer. In a network that was idle, that says nothing of the fault."""
-        ages = self._heartbeat.snapshot()["unanswered_s"].values()
-        now = boot_time_s()
-        app_s = min(self._measure_app_outage_s(), now - self._active_since)
-        age_s = max([noticed_s, app_s, *(age_s for age_s in ages if age_s < noticed_s + MAX_SILENCE_S)])
+        snapshot, now = self._heartbeat.snapshot(), boot_time_s()
+        ages = (age_s for age_s in snapshot["unanswered_s"].values() if age_s < noticed_s + MAX_SILENCE_S)
+        failing_s = max(self._measure_app_outage_s(), snapshot["failing_s"].get(facts.get("cause", ""), 0.0))
+        age_s = max([noticed_s, min(failing_s, now - self._active_since), *ages])
         age_s = max(0.0, min(age_s, now - self._earliest_start))
         self._outage = _Outage(now - age_s, now)
         evidence = Sentence("It began about %(seconds)s s earlier.", seconds=round(age_s))

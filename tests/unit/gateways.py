@@ -136,6 +136,7 @@ class FakeHeartbeat:
             "arbiter": None,
             "alarms": [],
             "passed_checks": [],
+            "failing_s": {},
             "guest_path": {"ports": ["lan0"], "uplinks": [], "served_s": None} if self.membership else None,
             "unanswered_s": {},
             "unanswered_by_peer": [],

@@ -49,6 +49,10 @@ class Health:
         """Return the faults that exist right now. ``causes`` also has those that are in their recovery period."""
         return self.causes - self._good_since.keys()
 
+    def measure_age_s(self, cause: Cause, now: float) -> float:
+        """Return for how long a fault has lasted. That includes the time for which its first check has waited."""
+        return now - self._bad_since.get(cause, now) if cause in self.causes else 0.0
+
     def lasting(self, now: float) -> frozenset[Cause]:
         """Return the faults that may cause a failover: they are there now, and their grace period is over."""
         return frozenset(

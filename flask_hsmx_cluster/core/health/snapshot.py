@@ -56,6 +56,7 @@ class Snapshot(TypedDict):
     unreached_by_peer: list[str]  #: the ports on which the peer has lost the virtual IP
     alarms: list[AlarmStatus]
     passed_checks: list[str]
+    failing_s: dict[str, float]  #: the age of each health alarm's fault, which may be older than the alarm
     pair_proofs: list[Proof]
     spare_accepts_role: NotRequired[bool]
     preference: PreferenceStatus | None

@@ -194,7 +194,9 @@ def alarms(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> Iterat
         )
     for cause, alarm in HEALTH_ALARMS.items():
         if cause in core.health.causes:
-            yield alarm._replace(is_recovering=cause not in core.health.present())
+            yield alarm._replace(
+                unnoticed_s=core.health.measure_age_s(cause, now), is_recovering=cause not in core.health.present()
+            )
     yield from _list_data_alarms(runtime, now)
     yield from _list_stale_data_alarms(core, freshness, now)
     if core.phase in (Phase.HOLDING, Phase.WAITING) and not peer_restarting:
@@ -480,6 +482,7 @@ def snapshot(
             "unreached_by_peer": [],
             "alarms": [],
             "passed_checks": [],
+            "failing_s": {},
             "pair_proofs": [build_missing_peer_readiness_check(NO_CLUSTER, boot_time_s())],
             "preference": None,
             "data": {
@@ -528,6 +531,7 @@ def snapshot(
         ],
         "alarms": registry.as_dicts(now),
         "passed_checks": [alarm.key for cause, alarm in HEALTH_ALARMS.items() if cause not in faults],
+        "failing_s": {alarm.key: core.health.measure_age_s(cause, now) for cause, alarm in HEALTH_ALARMS.items()},
         "pair_proofs": list(list_pair_readiness_checks(core, now)),
         "spare_accepts_role": would_spare_accept_role(core),
         "preference": _build_preference_status(core),

@@ -9,7 +9,17 @@ import pytest
 
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.core import Core
-from flask_hsmx_cluster.core.decision.model import Heartbeat, MessageType, Path, Plan, Position, Role, Start, Timing
+from flask_hsmx_cluster.core.decision.model import (
+    DATABASE_DOWN,
+    Heartbeat,
+    MessageType,
+    Path,
+    Plan,
+    Position,
+    Role,
+    Start,
+    Timing,
+)
 from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
 from flask_hsmx_cluster.core.heartbeat.data_freshness import (
     IN_SYNC_WRITE_INTERVAL_S,
@@ -154,6 +164,12 @@ def test_stale_data_alarm_lasts_until_the_peer_replicates_from_this_gateway(monk
     alarms, data = read_alarms_after_start(core, monkeypatch, DataFreshness())
     assert "stale" not in alarms
     assert data["stale"] is None
+
+
+def test_a_hung_database_is_dated_by_the_start_of_its_check(monkeypatch: pytest.MonkeyPatch) -> None:
+    core = create_core(Start(hold_s=3, claim=True))
+    core.handle(events.HealthReport(DATABASE_DOWN, True, age_s=2.0), NOW + 5)
+    assert read_alarms_after_start(core, monkeypatch, DataFreshness())[0]["database"].unnoticed_s == 2.0
 
 
 def read_alarms_after_start(

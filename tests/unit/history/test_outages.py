@@ -21,6 +21,7 @@ class Gateway:
         self.served_s = {}
         self.alarms = []
         self.passed_checks = []
+        self.failing_s = {}
         self.verdict = {"state": "protected", "text": "", "cause": "", "alarm": None, "since_s": 2.0}
         self.app_outage_s = 0
         self.events = []
@@ -47,6 +48,7 @@ class Gateway:
         return {
             "node": {"why": self.why},
             "passed_checks": self.passed_checks,
+            "failing_s": self.failing_s,
             "unanswered_s": {port: self.now - at for port, at in self.answered_at.items()},
         }
 
@@ -107,6 +109,17 @@ def test_an_outage_ends_when_the_database_answers_although_its_alarm_lasts(gatew
         gateway.passed_checks = ["database"] * (letter == "r")
         gateway.wait(1)
     assert [seconds for kind, seconds in gateway.events if kind == "guests_served"] == lengths
+
+
+@pytest.mark.parametrize(("cause", "seconds"), [("database", "9"), ("carrier_lan0", "7")])
+def test_a_hung_database_counts_from_its_first_unanswered_check(gateway, cause, seconds):
+    gateway.wait(60)
+    gateway.failing_s = {"database": 4.0}
+    gateway.verdict |= {"state": "partly_offline", "alarm": cause, "since_s": 2.0}
+    gateway.wait(5)
+    gateway.verdict["state"] = "protected"
+    gateway.wait(3)
+    assert gateway.events == [("guests_offline", None), ("guests_served", seconds)]
 
 
 def test_a_failover_without_a_doubt_is_no_outage(gateway):
