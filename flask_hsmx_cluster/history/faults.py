@@ -68,7 +68,7 @@ def list_faults(events: Sequence[EventHeader], lanes: Mapping[str, GatewayTimeli
     groups = defaultdict[_FaultId, list[list[AlarmReport]]](list)
     for report in _list_reports(events, lanes):
         same = groups[identify_fault(report.key, report.start.node)]
-        if same and any(_is_same_time(other, report) for other in same[-1]):
+        if same and _belongs_to(report, same[-1]):
             same[-1].append(report)
         else:
             same.append([report])
@@ -112,6 +112,11 @@ def _list_reports(events: Sequence[EventHeader], lanes: Mapping[str, GatewayTime
             stopped_at = lanes[event.node].find_next(event.at, "off") if event.node in lanes else math.inf
             reports.append(raised.setdefault((event.node, event.kind), AlarmReport([event], stopped_at)))
     return sorted(reports, key=attrgetter("start"))
+
+
+def _belongs_to(report: AlarmReport, group: Sequence[AlarmReport]) -> bool:
+    """What has outlived its explanation is a new fault, even if the other gateway notes that a moment later."""
+    return all(each.end != report.start for each in group) and any(_is_same_time(each, report) for each in group)
 
 
 def _is_same_time(earlier: AlarmReport, later: AlarmReport) -> bool:

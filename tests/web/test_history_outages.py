@@ -64,10 +64,15 @@ def test_a_lone_gateway_without_its_guest_cable_has_an_outage(firmware: Flask, p
 
 
 @pytest.mark.slow
-def test_a_takeover_without_a_guest_cable_is_an_outage_once_the_gateways_meet(pair: SimulatedPair) -> None:
+@pytest.mark.parametrize("is_plugged_in_first", [False, True])
+def test_a_takeover_without_a_guest_cable_is_an_outage_once_the_gateways_meet(
+    pair: SimulatedPair, is_plugged_in_first: bool
+) -> None:
     pair.b.cut("lan")
     pair.a.power_off()
     pair.wait(30)
+    if is_plugged_in_first:
+        pair.b.restore("lan")
     assert list_outages_s(pair.b) == []
     figures = {line["kind"]: text.describe_figure(line) for line in list_incidents(pair.b)}
     assert figures["active"] == figures["cut_off"] == "Length unknown"
@@ -167,6 +172,15 @@ def test_an_absence_that_outlasts_its_maintenance_becomes_critical(pair: Simulat
     pair.b.power_off()
     pair.wait(100)
     assert [line[:2] for line in list_faults(pair.a)] == [("alarm_peer", "info"), ("alarm_peer", "critical")]
+
+
+@pytest.mark.slow
+def test_a_cable_that_stays_out_after_its_maintenance_becomes_a_warning(pair: SimulatedPair) -> None:
+    pair.b.call("maintenance", on=True, duration_s=60)
+    pair.cut("sync")
+    pair.wait(150)
+    for gateway in pair.gateways:
+        assert list_faults(gateway)[-1] == ("alarm_path_sync", "warning", None)
 
 
 @pytest.mark.slow

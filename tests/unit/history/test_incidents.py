@@ -529,3 +529,16 @@ def test_a_fault_keeps_its_line_during_an_outage_that_names_another_cause() -> N
         ("guests_offline", "uplink_lan0"),
         ("alarm_carrier_wan0", "carrier_wan0"),
     ]
+
+
+@pytest.mark.parametrize("skew_s", [0, 0.3, -4])
+@pytest.mark.parametrize("explanation", [{"maintenance": True}, {"follows": "carrier_lan0"}])
+def test_a_fault_of_both_gateways_that_outlives_its_explanation_gets_a_line(explanation: dict, skew_s: float) -> None:
+    lines = summarize_incidents(
+        *((0, name, "alarm_path_sync", "warning", explanation) for name in "AB"),
+        (60, "A", "alarm_path_sync", "warning", {}),
+        (60 + skew_s, "B", "alarm_path_sync", "warning", {}),
+        *((900, name, "alarm_path_sync", "info", {}) for name in "AB"),
+    )
+    assert [line["lasted_s"] for line in lines] == [60, pytest.approx(840, abs=4)]
+    assert lines[1]["severity"] == "warning"
