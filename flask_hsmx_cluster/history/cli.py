@@ -51,10 +51,7 @@ def _print_event(event: EventJson, style: Literal["seconds", "clock"], sign: str
 @click.option("--before", type=make_int_range(api.GetHistory, "before"), help="Continue an earlier list.")
 def history(span: str, limit: int, before: int | None) -> Output:
     """Show roles and incidents over time."""
-    request = (
-        api.GetHistory(span=span, limit=limit, before=before) if before else api.GetHistory(span=span, limit=limit)
-    )
-    return Output(send(request), partial(_print_history, span))
+    return Output(send(api.GetHistory(span=span, limit=limit, before=before)), partial(_print_history, span))
 
 
 def _print_history(span: str, history: api.History) -> None:

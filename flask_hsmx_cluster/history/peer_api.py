@@ -6,7 +6,7 @@ from ..core.health.events import MAX_TIME
 from ..core.rpc.request import PeerRequest
 from ..core.values import between, max_length
 from .api import SupportPart
-from .archive import MAX_ROWS, ArchivedEvent, RowId
+from .archive import MAX_ROWS, ArchivedEvent, NewestHistoryRowIds, RowId
 
 MAX_PAGE_SAMPLES = 1000
 
@@ -16,11 +16,6 @@ _Role = Annotated[str, max_length(16)]
 _Flag = Annotated[int, between(0, 1)]
 #: The fields of a :class:`.Sample`.
 _SampleRow = tuple[RowId, _Time, _Role, _Role, _Time | None, _Flag, _Metric, _Metric, _Metric, _Metric]
-
-
-class NewestHistoryRowIds(TypedDict):
-    event: RowId
-    sample: RowId
 
 
 class HistoryPage(TypedDict):

@@ -213,9 +213,8 @@ class Recorder(AgentPart):
         node = self._cluster.node_id
         with suppress(ClusterError):  # on a full disk, still serve the stored rows
             self.copy_own_events(pages=2)
-        newest = self._archive.get_newest_ids(node)
         return {
-            "newest": {"event": newest["event"], "sample": newest["sample"]},
+            "newest": self._archive.get_newest_ids(node),
             "events": self._archive.events_after(node, request.event, MAX_PAGE_BYTES),
             "samples": [*self._archive.samples_after(node, request.sample, MAX_PAGE_SAMPLES)],
             "received": received,

@@ -2,6 +2,7 @@
 
 from datetime import datetime
 
+from ..core.health.alarm_events import EVENT_PREFIX
 from ..core.health.alarm_kinds import LINK_KINDS, identify
 from ..core.health.events import EventJson, ProbedOutage
 from ..core.health.text import describe_link
@@ -270,8 +271,8 @@ def summarize_metric(metric: str, points: list[GraphPoint], peak_at: str | None)
 
 def describe_event(event: EventJson) -> str:
     """Return the title of an event, distinguishing a raised alarm from a cleared alarm."""
-    if event["kind"].startswith("alarm_") and event["severity"] == "info":
-        return _("Alarm cleared: %(what)s", what=_describe_alarm(event["kind"].removeprefix("alarm_")))
+    if event["kind"].startswith(EVENT_PREFIX) and event["severity"] == "info":
+        return _("Alarm cleared: %(what)s", what=_describe_alarm(event["kind"].removeprefix(EVENT_PREFIX)))
     if get_facts(event).get("total"):
         return _("Guests were offline")
     return describe_event_kind(event["kind"])
@@ -279,8 +280,8 @@ def describe_event(event: EventJson) -> str:
 
 def describe_event_kind(kind: str) -> str:
     """Return the title of an event kind. For an unknown kind, derive the title from its key."""
-    if kind.startswith("alarm_"):
-        return _("Alarm: %(what)s", what=_describe_alarm(kind.removeprefix("alarm_")))
+    if kind.startswith(EVENT_PREFIX):
+        return _("Alarm: %(what)s", what=_describe_alarm(kind.removeprefix(EVENT_PREFIX)))
     title = find_event_title(kind)
     return _(title) if title else kind.replace("_", " ").strip().capitalize() or _("Event")
 
