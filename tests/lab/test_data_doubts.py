@@ -70,7 +70,7 @@ def test_a_gateway_that_boots_alone_reports_stale_data_until_it_hears_the_peer(l
     lab.faults.power_off(passive)
     wait_until(lambda: not synchronous(active) and has_alarm(active, "degraded"))
     restart_agent(lab, active)
-    wait_until(lambda: active.role() == "active" and active.call("status")["node"]["since_s"] > 3)
+    wait_until(lambda: active.role() == "active" and active.call("status")["node"]["since_s"] > 6)
     assert not has_alarm(active, "stale")
     lab.faults.power_off(active)
     lab.faults.power_on(active)

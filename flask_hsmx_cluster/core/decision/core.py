@@ -160,7 +160,7 @@ class Core(GatewayState):
             case events.AddressLeaseRenewed():
                 self.active.on_lease_renewed(event)
             case events.HealthReport():
-                self.health.report(event.cause, event.bad, now - event.age_s)
+                self.health.report(event.cause, event.bad, now - event.age_s, event.has_grace)
                 self.active.fail_over_for_fault()
             case events.UplinksFound():
                 self.uplinks = event.ports

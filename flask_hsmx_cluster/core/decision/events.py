@@ -83,11 +83,13 @@ class HealthReport:
     """The current result of a health check. It replaces the previous result.
 
     :param age_s: how long the check has waited for an answer. That time counts towards the fault's grace period.
+    :param has_grace: False if waiting cannot cure the fault.
     """
 
     cause: Cause
     bad: bool
     age_s: float = 0.0
+    has_grace: bool = True
 
 
 @dataclass(slots=True)

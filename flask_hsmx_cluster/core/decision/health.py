@@ -31,12 +31,14 @@ class Health:
     causes: set[Cause] = field(default_factory=set)
     _good_since: dict[Cause, float] = field(default_factory=dict)
     _bad_since: dict[Cause, float] = field(default_factory=dict)
+    _without_grace: set[Cause] = field(default_factory=set)
 
-    def report(self, cause: Cause, bad: bool, now: float) -> None:
+    def report(self, cause: Cause, bad: bool, now: float, has_grace: bool = True) -> None:
         """Record a check's present result."""
         if bad:
             # A flapping check counts as continuously bad.
             self._bad_since[cause] = min(now, self._bad_since.get(cause, now)) if cause in self.causes else now
+            self._without_grace = (self._without_grace & self.causes) | (set() if has_grace else {cause})
             self.causes.add(cause)
             self._good_since.pop(cause, None)
         elif cause in self.causes:
@@ -58,7 +60,7 @@ class Health:
         return frozenset(
             cause
             for cause in self.present()
-            if now - self._bad_since.get(cause, -NEVER) >= _GRACE_S.get(cause.kind, 0.0)
+            if cause in self._without_grace or now - self._bad_since.get(cause, -NEVER) >= _GRACE_S.get(cause.kind, 0.0)
         )
 
     def forget(self, kinds: Collection[CauseKind]) -> None:

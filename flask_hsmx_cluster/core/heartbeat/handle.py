@@ -113,10 +113,10 @@ class LoopHandle:
 
     # Reports to the decision core -----------------------------------------------------------------------
 
-    def report_health(self, cause: Cause, bad: bool, age_s: float = 0.0) -> None:
+    def report_health(self, cause: Cause, bad: bool, age_s: float = 0.0, has_grace: bool = True) -> None:
         # A good result changes nothing on a healthy gateway, so the loop is not woken for it.
         if bad or ((runtime := self._loop.runtime) and runtime.core.health.causes):
-            self._report(events.HealthReport(cause, bad, age_s))
+            self._report(events.HealthReport(cause, bad, age_s, has_grace))
 
     def report_guests(self, observation: events.TrafficObserved | events.GuestsChecked | events.PortsServed) -> None:
         self._report(observation)

@@ -6,7 +6,6 @@ process (:mod:`..in_replicator.worker`). A database counts as *shared* once ``fl
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
-from ...core.decision.health import DATABASE_GRACE_S
 from ...core.decision.model import Cause, CauseKind
 from ...core.health.alarms import Alarm, AlarmRegistry
 from ...core.health.proofs import Proof
@@ -144,7 +143,7 @@ class ReplicationManager(AgentPart, Manager):
         # Report a restored database without the grace period that a restart gets: waiting does not cure it. The peer
         # has all rows, so a failover loses none.
         if self._monitor.condition is DatabaseCondition.RESTORED and not self.is_healthy():
-            self._heartbeat.report_health(Cause(CauseKind.DATABASE), True, DATABASE_GRACE_S)
+            self._heartbeat.report_health(Cause(CauseKind.DATABASE), True, has_grace=False)
         return Sentence("synchronous") if self._monitor.report["synchronous_standby"] else Sentence("OK")
 
     def check(self) -> str:

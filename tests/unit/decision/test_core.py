@@ -236,6 +236,18 @@ def test_database_outage_causes_failover_only_after_the_grace_period() -> None:
     assert not health.lasting(NOW + DATABASE_GRACE_S), "it is back"
 
 
+def test_a_fault_without_grace_counts_at_once_and_keeps_its_true_age() -> None:
+    health = Health()
+    database = Cause(CauseKind.DATABASE)
+    health.report(database, True, NOW, has_grace=False)
+    health.report(database, True, NOW + 1)
+    assert health.lasting(NOW + 1) == {database}
+    assert health.measure_age_s(database, NOW + 1) == 1
+    for is_bad, at in (False, 2), (False, 2 + RECOVERY_PERIOD_S), (True, 20):
+        health.report(database, is_bad, NOW + at)
+    assert not health.lasting(NOW + 21), "the next fault has its grace period again"
+
+
 @pytest.mark.parametrize(("up_s", "down_s"), [(1, 9), (2, 8), (4, 9)])
 def test_repeated_database_crashes_cause_a_failover(up_s: int, down_s: int) -> None:
     health = Health()
