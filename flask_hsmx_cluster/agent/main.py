@@ -277,6 +277,7 @@ def run(
         )
         agent.newest_data.prepare_stop(left_s)
     jobs.begin_shutdown()
+    agent.status.begin_shutdown()
     if leaving.is_set():
         loop.end()
     else:
