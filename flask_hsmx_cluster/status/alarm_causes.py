@@ -133,6 +133,8 @@ def _list_causes(kind: AlarmKind, subject: str, status: AlarmContext) -> list[st
         causes += [f"carrier_{uplink}" for uplink in guest_path["uplinks"]]
     elif kind.name == "arbiter" and (arbiter := status.get("arbiter")):
         port = arbiter["port"]
+    elif kind.name == "pppoe":
+        causes += [f"carrier_{connection['port']}" for connection in status.get("pppoe", ())]
     elif kind.name == "pppoe_*":
         port = _find_port_by_name(subject, status.get("pppoe", ()))
     elif kind.name in ("guests_*", "standby_*") and (services := status.get("services")):

@@ -57,8 +57,9 @@ def causes(*keys, roles=("active", "passive"), maintenance="", since_s=600.0):
     [
         ("hold", "peer", "apply_stopped", "files_failed_portal"),
         ("restart", "degraded"),
+        ("peer_carrier_wan0", "peer_pppoe"),
         ("missing_lan0", "path_service", "path_lan0 (Ethernet)", "guests_dhcp", "uplink_lan0"),
-        ("carrier_wan0", "pppoe_fibre", "uplink_lan0", "guests_dns"),
+        ("carrier_wan0", "pppoe", "pppoe_fibre", "uplink_lan0", "guests_dns"),
         ("database", "data_problem", "standby_portal", "degraded", "peer_apply_stopped"),
         ("peer_apply_stopped", "peer_schema_column_missing", "degraded"),
         ("loss_service", "loss_lan0 (Ethernet)"),
