@@ -1,6 +1,6 @@
 """The geometry of the strip and the graphs. Horizontal positions are in percent, so text keeps its size on a phone."""
 
-from datetime import datetime, timedelta
+from datetime import timedelta
 from math import ceil, floor, log10
 from typing import Literal, NamedTuple
 
@@ -8,6 +8,7 @@ from ..core.i18n.simulated import is_simulated
 from ..core.i18n.translate import format_time, local_time
 from . import text
 from .api import GraphPoint, Graphs, NoActiveGatewayPeriodJson, RolePeriodJson, Window
+from .facts import parse_time
 
 #: Minimum width of a bar, in percent, so that a one-minute outage stays visible.
 MIN_BAR_WIDTH = 0.25
@@ -38,11 +39,11 @@ class Axis:
 
     def __init__(self, reply: Window) -> None:
         self._span = reply["span"]
-        self._since = _to_timestamp(reply["since"])
-        self._until = _to_timestamp(reply["until"])
+        self._since = parse_time(reply["since"])
+        self._until = parse_time(reply["until"])
 
     def x(self, at: str | float) -> float:
-        seconds = _to_timestamp(at) if isinstance(at, str) else at
+        seconds = parse_time(at) if isinstance(at, str) else at
         return round(100 * (seconds - self._since) / (self._until - self._since), 2)
 
     def ticks(self) -> list[Tick]:
@@ -112,7 +113,7 @@ def draw_graphs(reply: Graphs) -> list[Graph]:
         mean = ""
         peaks = ""
         for run in _split_at_gaps(points, reply["step_s"]):
-            edges = [_to_timestamp(point["at"]) for point in run]
+            edges = [parse_time(point["at"]) for point in run]
             xs = [axis.x(at) for at in (*edges, edges[-1] + reply["step_s"])]
             mean += f"M{xs[0]} {_scale_to_y(run[0]['mean'], top)}{_build_step_line_path(run, xs, 'mean', top)}"
             peaks += f"M{xs[0]} 100{_build_step_line_path(run, xs, 'max', top)}V100Z"
@@ -126,7 +127,7 @@ def _split_at_gaps(points: list[GraphPoint], step_s: int) -> list[list[GraphPoin
     """Split points where samples are missing. No line is drawn across such a gap."""
     runs: list[list[GraphPoint]] = []
     for point in points:
-        if not runs or _to_timestamp(point["at"]) - _to_timestamp(runs[-1][-1]["at"]) > step_s:
+        if not runs or parse_time(point["at"]) - parse_time(runs[-1][-1]["at"]) > step_s:
             runs.append([])
         runs[-1].append(point)
     return runs
@@ -147,7 +148,3 @@ def _round_up_scale(name: str, highest: float) -> float:
         return float(1 << (ceil(highest) - 1).bit_length())
     unit = 10.0 ** floor(log10(highest))
     return next(unit * factor for factor in (1, 2, 4, 6, 10) if unit * factor >= highest)
-
-
-def _to_timestamp(at: str) -> float:
-    return datetime.fromisoformat(at).timestamp()

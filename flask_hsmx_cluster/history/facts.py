@@ -19,7 +19,7 @@ _FORMER_REASONS = {
 
 
 def parse_time(at: str) -> float:
-    """Return an event's time in seconds since the epoch; 0 if it cannot be read."""
+    """Return a time in ISO 8601 as seconds since the epoch; 0 if it cannot be read."""
     try:
         return min(max(datetime.fromisoformat(at).timestamp(), 0.0), MAX_TIME)
     except ValueError, OverflowError:
