@@ -39,6 +39,11 @@ class AlarmReport:
     def key(self) -> str:
         return self.start.kind.removeprefix(EVENT_PREFIX)
 
+    @property
+    def is_indirect(self) -> bool:
+        """Whether its gateway knows of the fault only by the other one's heartbeats, or only suspects it."""
+        return self.key.startswith(PEER_PREFIX) or self.key == "hold"
+
 
 @dataclass(eq=False)
 class Fault:
@@ -101,8 +106,7 @@ def _list_reports(events: Sequence[EventHeader], lanes: Mapping[str, GatewayTime
     raised: dict[tuple[str, str], AlarmReport] = {}
     for event in sorted((event for event in events if event.kind.startswith(EVENT_PREFIX)), key=attrgetter("id")):
         report = raised.pop((event.node, event.kind), None)
-        explanation = event.follows, event.maintenance
-        if report and event.severity != "info" and explanation == (report.start.follows, report.start.maintenance):
+        if report and event.severity != "info" and event.explanation == report.start.explanation:
             report.events.append(event)
             raised[event.node, event.kind] = report
             continue
@@ -115,8 +119,10 @@ def _list_reports(events: Sequence[EventHeader], lanes: Mapping[str, GatewayTime
 
 
 def _belongs_to(report: AlarmReport, group: Sequence[AlarmReport]) -> bool:
-    """What has outlived its explanation is a new fault, even if the other gateway notes that a moment later."""
-    return all(each.end != report.start for each in group) and any(_is_same_time(each, report) for each in group)
+    """A gateway's second report is a new fault, unless a direct one with the same explanation says that it goes on."""
+    if any((each.start.node, each.key) == (report.start.node, report.key) for each in group):
+        group = [each for each in group if not each.is_indirect and each.start.explanation == report.start.explanation]
+    return any(_is_same_time(each, report) for each in group)
 
 
 def _is_same_time(earlier: AlarmReport, later: AlarmReport) -> bool:
@@ -127,12 +133,6 @@ def _is_same_time(earlier: AlarmReport, later: AlarmReport) -> bool:
 
 def _build_fault(reports: list[AlarmReport]) -> Fault:
     """A gateway knows its own fault best. Of a shared one, only one may know the cause, or have seen the end."""
-    reports.sort(
-        key=lambda report: (
-            report.key.startswith(PEER_PREFIX) or report.key == "hold",
-            not report.start.follows,
-            report.end is None or report.end.unseen,
-        )
-    )
+    reports.sort(key=lambda each: (each.is_indirect, not each.start.follows, each.end is None or each.end.unseen))
     events = [event for report in reports for event in report.events]
     return Fault(reports[0], events, all(report.start.maintenance for report in reports))

@@ -79,6 +79,13 @@ class AlarmJournal:
             self._events.begin(alarm, since, now)
         self._defer(self.on_change)
 
+    def note_relapse(self, alarm: AlarmJson, recovered_at: float, now: float) -> None:
+        """Note that a fault was over for a moment, during which its alarm has stayed. Only the events tell that."""
+        with self._lock:
+            self._events.end(alarm["key"], alarm["text"], recovered_at, is_seen=True)
+            self._events.begin(alarm, now, now)
+        self._defer(self.on_change)
+
     def note_cleared(self, alarms: Iterable[AlarmJson], now: float, recovered_at: Mapping[str, float]) -> None:
         """Note the end of alarms that have vanished together, unless a lasting fault hides them.
 

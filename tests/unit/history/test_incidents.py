@@ -542,3 +542,23 @@ def test_a_fault_of_both_gateways_that_outlives_its_explanation_gets_a_line(expl
     )
     assert [line["lasted_s"] for line in lines] == [60, pytest.approx(840, abs=4)]
     assert lines[1]["severity"] == "warning"
+
+
+def test_a_gateway_counts_its_own_faults_even_if_the_other_one_sees_no_pause() -> None:
+    lines = summarize_incidents(
+        *((at, "B", "alarm_database", "critical" if at in (0, 10) else "info", {}) for at in (0, 6, 10, 17)),
+        (1, "A", "alarm_peer_database", "critical", {}),
+        (22, "A", "alarm_peer_database", "info", {}),
+    )
+    assert [line["lasted_s"] for line in lines] == [6, 7]
+
+
+def test_a_fault_stays_one_line_if_only_the_other_gateway_has_had_an_explanation() -> None:
+    lines = summarize_incidents(
+        (0, "B", "alarm_database", "critical", {}),
+        (20, "A", "alarm_peer_database", "critical", {"follows": "peer"}),
+        (30, "A", "alarm_peer_database", "critical", {}),
+        (100, "B", "alarm_database", "info", {}),
+        (105, "A", "alarm_peer_database", "info", {}),
+    )
+    assert [line["lasted_s"] for line in lines] == [100]

@@ -222,6 +222,15 @@ def test_a_length_is_that_of_the_fault_and_not_of_its_alarm() -> None:
     assert journal.list_ends() == [{"times": 1, "lasted_s": 14}]
 
 
+def test_a_fault_that_returns_while_its_alarm_lasts_has_two_lengths() -> None:
+    journal = Journal()
+    for seconds in (6, 7):
+        journal.hold(seconds, DISK)
+        journal.hold(4, DISK._replace(is_recovering=True))
+    journal.hold(1)
+    assert journal.list_ends() == [{"times": 1, "lasted_s": 6}, {"times": 1, "lasted_s": 7}]
+
+
 @pytest.mark.parametrize(("seconds", "ends"), [(2, []), (10, [{"times": 1, "lasted_s": 10}])])
 def test_files_that_follow_the_awaited_rows_at_once_are_no_outdated_data(seconds, ends) -> None:
     journal = Journal()
