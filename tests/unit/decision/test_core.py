@@ -236,14 +236,6 @@ def test_database_outage_causes_failover_only_after_the_grace_period() -> None:
     assert not health.lasting(NOW + DATABASE_GRACE_S), "it is back"
 
 
-@pytest.mark.parametrize(("is_down", "cause"), [(True, "database"), (False, "")])
-def test_a_failed_promotion_names_a_database_that_is_down_as_its_cause(is_down: bool, cause: str) -> None:
-    core = create_active_core()
-    core.handle(events.HealthReport(Cause(CauseKind.DATABASE), is_down), NOW)
-    effects = core.handle(events.DatabasePromoted(core.term, False), NOW)
-    assert [each.cause for each in effects if isinstance(each, events.Note)] == [cause]
-
-
 def test_a_fault_without_grace_counts_at_once_and_keeps_its_true_age() -> None:
     health = Health()
     database = Cause(CauseKind.DATABASE)

@@ -562,3 +562,10 @@ def test_a_fault_stays_one_line_if_only_the_other_gateway_has_had_an_explanation
         (105, "A", "alarm_peer_database", "info", {}),
     )
     assert [line["lasted_s"] for line in lines] == [100]
+
+
+def test_a_promotion_that_fails_has_only_the_line_of_its_alarm() -> None:
+    lines = summarize_incidents(
+        (0, "A", "data_not_writable", "critical", {}), (1, "A", "alarm_database_read_only", "critical", {})
+    )
+    assert [line["kind"] for line in lines] == ["alarm_database_read_only"]
