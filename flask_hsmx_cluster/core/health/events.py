@@ -28,7 +28,7 @@ class EventFacts(TypedDict, total=False):
     ``probed`` is what a rehearsal has measured of a failover.
 
     ``cause`` is the key of the alarm that caused an outage, ``split_brain`` for the step-down that ends one, or
-    ``fault`` if the other gateway declined a failover that a fault or newer data had begun. An outage is ``total``
+    ``fault`` if a failover that a fault or newer data had begun did not release the role. An outage is ``total``
     if all guests were offline. The start of an alarm names the alarm that it ``follows`` from, and says whether a
     gateway's ``maintenance`` explained it, or whether it is ``flapping``. Its end says how many ``times`` it came, and
     for how long it was observed in all (``lasted_s``), unless the moment of its end is ``unseen``.

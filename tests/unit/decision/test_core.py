@@ -283,3 +283,16 @@ def test_a_handover_in_doubt_blames_the_peer_only_for_what_it_alone_has(situatio
     )
     mine = cable * ("own_cable" in situation)
     assert reason in tables.describe_handover_reason(grant, create_active_core().plan, mine, "after_trial" in situation)
+
+
+@pytest.mark.parametrize(
+    ("motive", "cause"),
+    [(HandoverReason.DATA, "fault"), (HandoverReason.HEALTH, "fault"), (HandoverReason.REQUEST, "")],
+)
+def test_an_offer_that_times_out_follows_from_the_fault_that_began_it(motive: HandoverReason, cause: str) -> None:
+    core = create_active_core()
+    core.active.begin_handover(motive)
+    effects = core.wake(NOW + 0.6)
+    assert [each.cause for each in effects if isinstance(each, events.Note) and each.kind == "handover_failed"] == [
+        cause
+    ]
