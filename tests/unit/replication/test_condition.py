@@ -1,5 +1,6 @@
 """The condition of a replaced database decides the gateway's health."""
 
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -33,9 +34,7 @@ def test_database_restored_from_backup_counts_as_healthy_only_if_the_peer_has_lo
         manager.exchange.receive_alarms(SendAlarms.from_json({"alarms": [alarm]}))
     health = Health()
     health.report(Cause(CauseKind.DATABASE), True, -1)  # the server has just restarted
-    monkeypatch.setattr(
-        manager._heartbeat, "report_health", lambda cause, bad, age_s: health.report(cause, bad, -age_s), raising=False
-    )
+    monkeypatch.setattr(manager._heartbeat, "report_health", partial(health.report, now=0), raising=False)
     manager.poll()
     assert manager.is_healthy() is healthy
     assert bool(health.lasting(0)) is (condition is DatabaseCondition.RESTORED and not healthy), "without a grace"
