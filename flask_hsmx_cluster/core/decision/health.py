@@ -38,7 +38,10 @@ class Health:
         if bad:
             # A flapping check counts as continuously bad.
             self._bad_since[cause] = min(now, self._bad_since.get(cause, now)) if cause in self.causes else now
-            self._without_grace = (self._without_grace & self.causes) | (set() if has_grace else {cause})
+            if not has_grace:
+                self._without_grace.add(cause)
+            elif cause not in self.causes:
+                self._without_grace.discard(cause)
             self.causes.add(cause)
             self._good_since.pop(cause, None)
         elif cause in self.causes:
