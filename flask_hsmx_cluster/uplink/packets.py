@@ -4,6 +4,7 @@ import secrets
 import select
 import socket
 import struct
+import threading
 from collections.abc import Callable
 from enum import Enum, auto
 from typing import NamedTuple
@@ -85,7 +86,8 @@ class ProbePacketCapture:
         self._poll.register(self._socket, select.POLLIN)
 
     def close(self) -> None:
-        self._socket.close()
+        """Close the capture in the background, because the kernel takes several times as long as a whole test."""
+        threading.Thread(target=self._socket.close, name="close capture", daemon=True).start()
 
     def build_echo(self, kind: Kind, source: bytes, target: bytes, hops: int, identifier: int | None = None) -> bytes:
         """Build an ICMP echo request or reply.

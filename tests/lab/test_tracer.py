@@ -1,6 +1,8 @@
 """Against a real kernel, without agents: which step of a trace each change to a gateway breaks."""
 
 import json
+import socket
+import threading
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
@@ -8,7 +10,8 @@ from ipaddress import ip_address, ip_interface
 
 import pytest
 
-from flask_hsmx_cluster.uplink import tracer
+from flask_hsmx_cluster.core.linux.packets import Filter, open_capture
+from flask_hsmx_cluster.uplink import packets, tracer
 from flask_hsmx_cluster.uplink.model import GuestInternetPath, Step, UplinkTestResult
 from flask_hsmx_cluster.uplink.packets import ProbePacketCapture
 from flask_hsmx_cluster.uplink.tracer import Tracer
@@ -114,15 +117,15 @@ def trace(namespace: Namespace, version: int, active: bool, **differences) -> Up
 @pytest.fixture
 def requests(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
     """The neighbour requests that go onto the wire."""
-    packets = []
+    sent = []
     send = ProbePacketCapture.send
 
     def record(capture: ProbePacketCapture, port: str, mac: bytes, packet: bytes) -> None:
-        packets.append(packet)
+        sent.append(packet)
         send(capture, port, mac, packet)
 
     monkeypatch.setattr(ProbePacketCapture, "send", record)
-    return packets
+    return sent
 
 
 @pytest.mark.parametrize("active", [True, False], ids=["active", "passive"])
@@ -183,6 +186,27 @@ def test_guest_path_trace_leaves_no_temporary_route_or_filter_behind(lab: Lab) -
     assert trace(lab.b.namespace, 4, active=False).results[Step.REPLY]
     assert lab.b.namespace.run("ip", "route", "show", "proto", "75") == ""
     assert lab.b.namespace.run("tc", "filter", "show", "dev", "lo", "egress") == ""
+
+
+def test_trace_closes_its_capture_without_waiting_for_the_kernel(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
+    captures = []
+    may_close = threading.Event()
+
+    class SlowSocket(socket.socket):
+        def close(self) -> None:
+            may_close.wait(10)
+            super().close()
+
+    def open_slow_capture(program: Filter) -> socket.socket:
+        captures.append(SlowSocket(fileno=open_capture(program).detach()))
+        return captures[-1]
+
+    monkeypatch.setattr(packets, "open_capture", open_slow_capture)
+    assert Step.FORWARD in trace(lab.a.namespace, 4, True).passed
+    [capture] = captures
+    assert capture.fileno() != -1
+    may_close.set()
+    wait_until(lambda: capture.fileno() == -1)
 
 
 @pytest.mark.parametrize("active", [True, False], ids=["active", "passive"])
