@@ -34,10 +34,12 @@ FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relname = ANY(%s) AND c.relkind IN ('r', 'p', 'v', 'm', 'f') AND {HOST_ONLY} ORDER BY 1, 2
 """
 #: Selects the objects that are evaluated when a row is stored, such as constraints, defaults and indexes.
-#: Defaults only count for columns that the peer does not send.
-_REACHED: Final = """
+#: Defaults only count for columns that the peer does not send. The search is slow, and needless if the host has no
+#: function.
+_REACHED: Final = f"""
 WITH RECURSIVE reached (classid, objid, relid) AS (
     SELECT 'pg_class'::regclass::oid, oid, oid FROM unnest(%(tables)s::oid[]) AS oid
+    WHERE EXISTS (SELECT FROM pg_proc JOIN pg_namespace n ON n.oid = pronamespace WHERE {HOST_ONLY})
     UNION
     SELECT next.*, r.relid FROM reached r, LATERAL (
         SELECT refclassid, refobjid FROM pg_depend d WHERE (d.classid, d.objid) = (r.classid, r.objid)
