@@ -92,6 +92,23 @@ def test_what_a_takeover_does_not_need_is_set_up_when_writes_have_resumed(form: 
     assert not a.check()["renew"]
 
 
+def test_the_takeover_knows_the_migrated_range_of_a_sequence(form: Form) -> None:
+    gateways, history = form(
+        sql("CREATE SEQUENCE number AS smallint OWNED BY guest.id"),
+        sql("ALTER TABLE guest ALTER id SET DEFAULT nextval('number')"),
+        sql("ALTER SEQUENCE number AS integer; SELECT setval('number', 100000)"),
+    )
+    a, b = gateways.a, gateways.b
+    for gateway in (b, a):
+        gateway.migrate(history, revision="3")
+        gateway.check()
+    assert gateways.settle() == ""
+    b.sql("INSERT INTO guest DEFAULT VALUES")
+    b.ask("tend_active")
+    a.migrate(history)
+    assert a.sql("INSERT INTO guest DEFAULT VALUES RETURNING id") == [(100001,)]
+
+
 @pytest.mark.thorough
 def test_a_failed_migration_changes_nothing_and_replication_goes_on(form: Form) -> None:
     gateways, history = form(EUROS, sql("SELECT 1 / 0"))

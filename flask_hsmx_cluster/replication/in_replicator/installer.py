@@ -95,8 +95,11 @@ class Installer:
 
     def share_present_tables(self, force: bool) -> None:
         """Configure again if a migration has changed the shared tables, or in any case with ``force``."""
-        if force or self.tables.inspect(self._databases.connection(), self.declared, self._databases.setup.scope):
+        connection = self._databases.connection()
+        if force or self.tables.inspect(connection, self.declared, self._databases.setup.scope):
             self.configure(replace(self._databases.setup, scope=self.declared), keep_lease=True)
+        else:  # a takeover may follow at once, and the inspection misses a sequence's new range
+            self._role.refresh_sequences(connection)
 
     def _admit_peer(self, connection: Connection, peer: PeerDatabase) -> None:
         """Grant the peer access, and pin its certificate."""

@@ -57,6 +57,10 @@ class DatabaseRole:
     def load_sequences(self, connection: Connection, scope: Scope) -> None:
         self._sequences = SharedSequences(connection, scope)
 
+    def refresh_sequences(self, connection: Connection) -> None:
+        if self._sequences is not None:
+            self._sequences = self._sequences.refreshed(connection)
+
     def forget_cluster(self) -> None:
         self._sequences = None
         self._has_run_number = False  # the next cluster must give this server run a new identifying number
