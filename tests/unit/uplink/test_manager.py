@@ -348,7 +348,7 @@ def test_what_the_active_gateway_does_not_pass_either_is_untested(pair, on_activ
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("result", [failing(), failing(Step.NAT), CannotInject("No packets can be injected.")])
+@pytest.mark.parametrize("result", [failing(), failing(Step.FORWARD), CannotInject("No packets can be injected.")])
 def test_many_networks_are_tested_in_short_runs_with_no_pause_until_each_has_a_result(pair, result):
     networks = tuple(Network(ip_interface(f"172.20.{n}.1/24"), f"lan{n}") for n in range(1, 251))
     pair.settings = replace(SETTINGS, networks=networks)
@@ -360,6 +360,19 @@ def test_many_networks_are_tested_in_short_runs_with_no_pause_until_each_has_a_r
             gateway.tests.check()
             counts.append(sum(watch.is_traced for watch in watches))
         assert counts == [*range(1, 251, 32), 251]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("step", [Step.SESSION, Step.ROUTE, Step.NAT])
+def test_the_next_networks_wait_while_a_takeover_may_still_be_dialling_or_loading_rules(pair, step):
+    networks = tuple(Network(ip_interface(f"172.20.{n}.1/24"), f"lan{n}") for n in range(1, 251))
+    pair.settings = replace(SETTINGS, networks=networks)
+    pair.a.result = failing(step)
+    pair.a.tests.get_site()
+    pair.a.due_at.clear()
+    pair.a.tests.check()
+    assert not pair.a.due_at
+    assert pair.a.tests.periodic_jobs()[manager.UPLINK_JOB][0]() == manager.RETRACE_INTERVAL_S
 
 
 @pytest.mark.slow
