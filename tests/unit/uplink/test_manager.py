@@ -364,14 +364,15 @@ def test_many_networks_are_tested_in_short_runs_with_no_pause_until_each_has_a_r
 
 @pytest.mark.slow
 @pytest.mark.parametrize("step", [Step.SESSION, Step.ROUTE, Step.NAT])
-def test_the_next_networks_wait_while_a_takeover_may_still_be_dialling_or_loading_rules(pair, step):
+def test_only_the_active_gateway_pauses_after_a_fault_because_it_may_still_be_dialling(pair, step):
     networks = tuple(Network(ip_interface(f"172.20.{n}.1/24"), f"lan{n}") for n in range(1, 251))
     pair.settings = replace(SETTINGS, networks=networks)
-    pair.a.result = failing(step)
-    pair.a.tests.get_site()
-    pair.a.due_at.clear()
-    pair.a.tests.check()
-    assert not pair.a.due_at
+    for gateway in (pair.a, pair.b):
+        gateway.result = failing(step)
+        gateway.tests.get_site()
+        gateway.due_at.clear()
+        gateway.tests.check()
+    assert (list(pair.a.due_at), list(pair.b.due_at)) == ([], [manager.UPLINK_JOB])
     assert pair.a.tests.periodic_jobs()[manager.UPLINK_JOB][0]() == manager.RETRACE_INTERVAL_S
 
 
