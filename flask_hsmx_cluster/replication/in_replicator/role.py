@@ -172,7 +172,7 @@ class DatabaseRole:
             return
         self.assign_server_run_number(connection)
         if self._sequences is not None:
-            self._sequences = self._sequences.refreshed(connection)
+            self.refresh_sequences(connection)
             with self.promotion_lock:  # nothing may follow the last write of a handover
                 if schema.is_writable(connection):
                     self._sequences.publish_positions(connection)
@@ -218,7 +218,7 @@ class DatabaseRole:
             if not is_demoted and not schema.is_writable(connection):
                 self.demote()  # the server missed its demotion; commits would wait indefinitely
         if self._sequences is not None and not self._migrator.admits_sessions:
-            self._sequences = self._sequences.refreshed(connection)
+            self.refresh_sequences(connection)
             self._prepare_promotion_connection(self._sequences)
 
     def require_read_only(self, connection: Connection) -> None:
