@@ -348,11 +348,14 @@ def test_what_the_active_gateway_does_not_pass_either_is_untested(pair, on_activ
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("result", [failing(), failing(Step.FORWARD), CannotInject("No packets can be injected.")])
-def test_many_networks_are_tested_in_short_runs_with_no_pause_until_each_has_a_result(pair, result):
+@pytest.mark.parametrize(
+    ("result", "names"),
+    [(failing(), "ab"), (failing(Step.FORWARD), "ab"), (failing(Step.NAT), "b"), (CannotInject("No packets."), "ab")],
+)
+def test_many_networks_are_tested_in_short_runs_with_no_pause_until_each_has_a_result(pair, result, names):
     networks = tuple(Network(ip_interface(f"172.20.{n}.1/24"), f"lan{n}") for n in range(1, 251))
     pair.settings = replace(SETTINGS, networks=networks)
-    for gateway in (pair.a, pair.b):
+    for gateway in (getattr(pair, name) for name in names):
         gateway.result = result
         watches = gateway.tests.get_site().watches
         counts = [sum(watch.is_traced for watch in watches)]
