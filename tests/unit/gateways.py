@@ -484,14 +484,14 @@ def _read_formed_stores() -> dict[Path, bytes]:
 
 
 @contextmanager
-def start_formed_world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
+def start_formed_world(monkeypatch: pytest.MonkeyPatch, proofs: bool = False) -> Iterator[World]:
     """Yield two new agents on a copy of a formed pair's state."""
     stub_link_checks(monkeypatch)
     with make_memory_directory() as root:
         for path, content in _read_formed_stores().items():
             (root / path).parent.mkdir()
             (root / path).write_bytes(content)
-        world = World(root)
+        world = World(root, proofs=proofs)
         world.a.heartbeat.role = "active"
         yield world
         world.close()

@@ -4,7 +4,7 @@ import pytest
 
 from flask_hsmx_cluster.core.node import readiness, state_disk
 
-from ..gateways import World, stub_link_checks
+from ..gateways import start_formed_world
 
 
 def set_peer_role(heartbeat):
@@ -25,15 +25,12 @@ def run_job(gateway, name):
 
 
 @pytest.fixture
-def world(tmp_path, monkeypatch):
-    stub_link_checks(monkeypatch)
+def world(monkeypatch):
     monkeypatch.setattr(readiness, "READY_TIMEOUT_S", 0.0)
-    world = World(tmp_path, proofs=True)
-    world.form()
-    for gateway in (world.a, world.b):
-        set_peer_role(gateway.heartbeat)
-        run_job(gateway, state_disk.JOB)
-    for gateway in (world.a, world.b):
-        run_job(gateway, readiness.JOB)
-    yield world
-    world.close()
+    with start_formed_world(monkeypatch, proofs=True) as world:
+        for gateway in (world.a, world.b):
+            set_peer_role(gateway.heartbeat)
+            run_job(gateway, state_disk.JOB)
+        for gateway in (world.a, world.b):
+            run_job(gateway, readiness.JOB)
+        yield world

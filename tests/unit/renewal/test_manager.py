@@ -1,7 +1,6 @@
 """Certificates and renewals between two whole agents, over a link that can be cut."""
 
 import time
-from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
@@ -14,7 +13,7 @@ from flask_hsmx_cluster.renewal.manager import RenewalManager
 from flask_hsmx_cluster.renewal.peer_api import ExchangeReports
 from flask_hsmx_cluster.renewal.steps import Renewal
 from flask_hsmx_cluster.renewal.store import RenewalStore
-from tests.unit.gateways import ENDS_OF_B, FakeHeartbeat, Gateway, World, make_memory_directory, stub_link_checks
+from tests.unit.gateways import ENDS_OF_B, FakeHeartbeat, Gateway, World
 
 
 def certificate(number: int, days: float = 365) -> Certificate:
@@ -23,16 +22,11 @@ def certificate(number: int, days: float = 365) -> Certificate:
 
 
 @pytest.fixture
-def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
-    stub_link_checks(monkeypatch)
-    with make_memory_directory() as root:
-        world = World(root)
-        for number, gateway in enumerate((world.a, world.b), 1):
-            serve_certificate(gateway, certificate(number))
-            simulate_heartbeats(gateway.heartbeat)
-        world.form()
-        yield world
-        world.close()
+def world(world: World) -> World:
+    for number, gateway in enumerate((world.a, world.b), 1):
+        serve_certificate(gateway, certificate(number))
+        simulate_heartbeats(gateway.heartbeat)
+    return world
 
 
 def simulate_heartbeats(heartbeat: FakeHeartbeat) -> None:
