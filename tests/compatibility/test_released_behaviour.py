@@ -94,6 +94,7 @@ def pair(host: HookedHost) -> SimulatedPair:
     return pair
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cause", ["stop", "request"])
 @pytest.mark.parametrize("drains", [True, False], indirect=True)
 def test_planned_failover_calls_each_step_once_in_the_released_order(host, pair, drains, cause) -> None:
@@ -107,18 +108,21 @@ def test_planned_failover_calls_each_step_once_in_the_released_order(host, pair,
     ]
 
 
+@pytest.mark.slow
 def test_death_calls_only_the_peers_hooks(host, pair) -> None:
     pair.a.power_off()
     assert host.list_steps() == [(B, "before_active"), (B, "after_active")]
     assert host.calls[1].writes_shared
 
 
+@pytest.mark.slow
 def test_hooks_of_a_step_run_by_their_order_even_if_one_fails(host, pair) -> None:
     host.failing_turn = 1
     pair.fail_over()
     assert (host.turns, pair.active) == ([1, 2, 3], pair.b)
 
 
+@pytest.mark.slow
 def test_after_active_gets_to_write_after_a_blackout(host, pair) -> None:
     pair.b.power_off()
     pair.a.power_off()

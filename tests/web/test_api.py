@@ -168,6 +168,7 @@ def test_quarantined_changes_are_reapplied_and_discarded(client: Any, with_datab
     assert post(client, "data/verify").json["began_at"]
 
 
+@pytest.mark.slow
 def test_only_a_dead_peer_is_replaced(client: Any, paired: RealAgent) -> None:
     assert post(client, "replace").status_code == 409
     paired.pair.b.power_off()

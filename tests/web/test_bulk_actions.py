@@ -36,6 +36,7 @@ def get_page(client: Any, path: str, code: int = 200) -> str:
 # ---- the page ----
 
 
+@pytest.mark.slow
 def test_bulk_action_asks_for_confirmation(client: Any, with_quarantine: RealAgent) -> None:
     page = get_page(client, f"{MANY}?action=discard&node={PEER_ID}&id=1&id=2")
     assert "Discard 2 changes?" in page

@@ -62,6 +62,7 @@ def test_a_worker_that_got_no_request_while_passive_serves_the_new_price(shop: S
         assert shop.ask(path) == new
 
 
+@pytest.mark.slow
 def test_a_worker_keeps_nothing_that_it_has_read_while_passive(shop: Shop) -> None:
     shop.pair.a.make_passive()
     for shop.price in ("20", "21"):

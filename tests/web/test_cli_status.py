@@ -18,6 +18,7 @@ def status(app: Flask, color: bool = False) -> str:
     return app.test_cli_runner().invoke(args=["cluster", "status"], color=color).output
 
 
+@pytest.mark.slow
 def test_status_command_prints_root_cause_alarms_first_and_resulting_alarms_below(
     app: Flask, paired: RealAgent
 ) -> None:

@@ -83,6 +83,7 @@ def test_rows_that_could_not_be_compared_are_neither_equal_nor_different(client:
     assert "/verify/repair" not in page
 
 
+@pytest.mark.slow
 def test_a_data_difference_is_repaired_with_one_button(client: Any, paired: RealAgent) -> None:
     paired.dictate(verified=compared("public.voucher"))
     assert "/verify/repair" in get_page(client)
@@ -128,6 +129,7 @@ def test_peer_replacement_is_offered_if_the_peer_is_silent(client: Any, peer_off
     assert "Replace gateway-b …" in get_page(client, PREFIX + "/")
 
 
+@pytest.mark.slow
 def test_peer_replacement_shows_its_plan_and_needs_confirmation(client: Any, peer_off: RealAgent) -> None:
     page = get_page(client, PREFIX + "/replace")
     for line in describe_replacement_effects(peer_off.status()):
@@ -146,6 +148,7 @@ def test_peer_replacement_shows_the_pairing_code(client: Any, peer_off: RealAgen
     assert answer.headers["Cache-Control"] == "no-store"
 
 
+@pytest.mark.slow
 def test_peer_replacement_is_refused_while_the_peer_is_alive(client: Any, paired: RealAgent) -> None:
     assert "/replace" not in get_page(client, PREFIX + "/")
     assert "cannot be replaced now" in get_page(client, PREFIX + "/replace")

@@ -170,6 +170,7 @@ def test_a_gateway_without_a_peer_is_not_reported_as_degraded(client: Any, alone
     assert "no other gateway has joined" in data_section(client)
 
 
+@pytest.mark.slow
 def test_status_does_not_warn_of_a_read_only_database_right_after_a_takeover(paired: RealAgent) -> None:
     paired.amend("status", data=data_status(writable=False))
     status = paired.status()

@@ -81,6 +81,7 @@ def list_open(gateway: Gateway) -> list[str]:
     return [each["name"] for each in gateway.call("definitions")["differences"] if not each["is_accepted"]]
 
 
+@pytest.mark.slow
 def test_differences_are_accepted_one_by_one_unless_they_can_stop_replication(
     client: Any, run: Callable[..., Result], agent: RealAgent
 ) -> None:
@@ -202,6 +203,7 @@ def test_names_of_definitions_are_translated(name: str, german: str) -> None:
     assert (joined, Translator("de").gettext(joined)) == (f"{name}; {name}", f"{german}; {german}")
 
 
+@pytest.mark.slow
 def test_page_names_a_difference_in_the_users_language(make_app: Any, agent: RealAgent) -> None:
     install(agent.pair, [TAX], [OLD_TAX])
     agent.call("definitions")

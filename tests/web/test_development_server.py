@@ -114,6 +114,7 @@ def test_each_page_of_the_sample_says_that_it_is_simulated(sample: FlaskClient) 
         assert NOTE in sample.get(path).text, path
 
 
+@pytest.mark.slow
 def test_the_sample_uses_the_backup_cable_that_its_lab_page_draws(sample: FlaskClient) -> None:
     assert 'data-cable="backup"' in sample.get("/simulated-pair/").text
     links = get_pair(sample.application).a.call("settings")["settings"]["links"]

@@ -184,6 +184,7 @@ def test_use_before_init_app_raises_a_helpful_error() -> None:
     assert "init_app" in caught.value.remedy
 
 
+@pytest.mark.slow
 def test_one_extension_object_serves_several_apps(tmp_path: Path) -> None:
     cluster = HSMXCluster(permission=lambda action: True)
     apps = []

@@ -66,6 +66,7 @@ def test_the_files_section_is_omitted_without_declared_directories(client: Any, 
     assert "No files are replicated" in client.get(PREFIX + "/files").text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("database", "trees", "expected"),
     [

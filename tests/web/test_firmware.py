@@ -142,6 +142,7 @@ def test_forms_refuse_a_request_without_the_csrf_token(firmware: Flask, admin: F
     )
 
 
+@pytest.mark.slow
 def test_vouchers_are_created(admin: FlaskClient) -> None:
     data = {"count": 3, "hours": 72, "devices": 2, "note": "Chess <club>"}
     text = admin.post("/vouchers", data=data, follow_redirects=True).text
@@ -320,6 +321,7 @@ def test_invalid_addresses_are_refused_and_the_input_is_kept(
     assert not (tmp_path / "network.json").exists()
 
 
+@pytest.mark.slow
 def test_a_damaged_settings_file_is_reported_without_a_crash(admin: FlaskClient, tmp_path: Path) -> None:
     (tmp_path / "network.json").write_text('{"revision": ')
     assert "network.json is damaged" in admin.get("/network/settings").text

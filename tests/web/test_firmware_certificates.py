@@ -76,6 +76,7 @@ def test_a_certificate_without_alternative_names_is_installed(client: FlaskClien
     assert (installed.subject, installed.names) == ("CN=old.example", ())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("data", [{"name": "a b", "days": 30}, {"name": "", "days": 30}, {"name": "a.b", "days": 0}])
 def test_invalid_certificate_input_is_refused(client: FlaskClient, data: dict[str, Any]) -> None:
     assert client.post(f"{PAGE}/make", data=data).status_code == 422

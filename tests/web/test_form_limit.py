@@ -37,6 +37,7 @@ def guess(desk: Any, *passwords: str) -> list[int]:
     return [desk.post("/login", data={"password": password}).status_code for password in passwords]
 
 
+@pytest.mark.slow
 def test_sixth_guess_is_refused_until_the_window_has_passed(
     desk: Any, passive: RealAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -47,6 +48,7 @@ def test_sixth_guess_is_refused_until_the_window_has_passed(
     assert guess(desk, "right") == [200]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("propagates", [False, True])
 def test_refusal_outlasts_a_hook_that_misses_its_skipped_partner(
     app: Flask, desk: Any, passive: RealAgent, propagates: bool
@@ -76,6 +78,7 @@ def test_refused_sales_and_page_views_block_no_other_form(desk: Any, passive: Re
     assert guess(desk, "right") == [200]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("part", "role"), [("peer", "unknown"), ("peer", "passive"), ("node", "active")])
 def test_limit_holds_only_on_a_passive_gateway_that_hears_an_active_one(
     desk: Any, passive: RealAgent, part: str, role: str

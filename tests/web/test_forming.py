@@ -173,6 +173,7 @@ def test_the_join_form_validates_its_fields(
     assert "join" not in dict(standalone.calls)
 
 
+@pytest.mark.slow
 def test_a_wrong_pairing_code_is_reported(client: Any, invited: RealAgent) -> None:
     answer = client.post(PREFIX + "/join", data=JOIN)
     assert answer.status_code == 403

@@ -22,7 +22,7 @@ from flask_hsmx_cluster.core.rpc import user
 from flask_hsmx_cluster.errors import AgentUnavailable, RequestRefused
 from flask_hsmx_cluster.history import machine, text
 
-from ..unit.gateways import World, make_memory_directory, stub_link_checks
+from ..unit.gateways import start_formed_world
 from ..unit.history.pair import Pair
 from .conftest import PREFIX
 from .real_agent import RealAgent
@@ -32,10 +32,7 @@ from .replies import make_event_list
 @pytest.fixture
 def pair(paired: RealAgent, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pair]:
     """Gateway A has lost its power at 12:02 UTC and is back; B answers."""
-    stub_link_checks(monkeypatch)
-    with make_memory_directory() as root:
-        world = World(root)
-        world.form()
+    with start_formed_world(monkeypatch) as world:
         pair = Pair(world, monkeypatch)
         pair.run(2)
         pair.power_off_a()
@@ -45,7 +42,6 @@ def pair(paired: RealAgent, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pair]:
         for verb in ("history", "incident", "graphs", "support_part", "events"):
             paired.dictate(**{verb: partial(pair.ask, "B", verb)})
         yield pair
-        world.close()
 
 
 def strip_tags(html: str) -> str:
@@ -95,6 +91,7 @@ def test_the_status_page_is_shown_if_the_agent_has_no_history(client: Any, paire
     assert "no verb" not in response.text
 
 
+@pytest.mark.slow
 def test_status_poll_does_not_resend_an_unchanged_history_timeline(client: Any, pair: Pair) -> None:
     pair.run(1)
     strip = f"{PREFIX}/history/strip?span=day"
@@ -134,6 +131,7 @@ def test_history_page_shows_incidents_and_graphs_with_their_numbers(client: Any,
         )
 
 
+@pytest.mark.slow
 def test_event_texts_are_escaped_and_name_the_user(client: Any, pair: Pair) -> None:
     with user.act_as("<i>ann"):
         pair.record("B", "handover_failed", "warning", "<script>100%", "<b>")
@@ -146,6 +144,7 @@ def test_event_texts_are_escaped_and_name_the_user(client: Any, pair: Pair) -> N
     assert "Alarm cleared: other gateway unreachable" in events
 
 
+@pytest.mark.slow
 def test_an_incident_across_midnight_and_a_change_of_time_keeps_its_order_and_length(client: Any, pair: Pair) -> None:
     """Santiago's clocks go from 24:00 to 01:00 on that night."""
     pair.now = datetime.fromisoformat("2030-09-07T23:59:00-04:00").timestamp()
@@ -169,6 +168,7 @@ def test_an_outage_names_its_cause_once_and_a_check_in_the_readers_language(make
     assert ("lan0" in title, "DHCP on" in title) == (True, False)
 
 
+@pytest.mark.slow
 def test_an_unknown_incident_id_is_explained(client: Any, pair: Pair) -> None:
     assert client.get(f"{PREFIX}/history/incidents/x").status_code == 404
     assert "no record of incident" in client.get(f"{PREFIX}/history/incidents/00000000-7").text
@@ -264,6 +264,7 @@ def test_commands_and_rest_api_return_the_history(
     assert "cannot be written" in run("support", "--output", str(tmp_path / "no" / "file"), code=1).stderr
 
 
+@pytest.mark.slow
 def test_history_lists_a_period_without_an_active_gateway(run: Callable[..., Any], client: Any, pair: Pair) -> None:
     pair.now += 540
     pair.run(2)

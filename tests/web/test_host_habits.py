@@ -109,6 +109,7 @@ def test_forms_contain_and_require_a_csrf_token(make_app: Any, paired: RealAgent
     assert client.post(f"{PREFIX}/leave", data=token).status_code == 303
 
 
+@pytest.mark.slow
 def test_a_missing_secret_key_is_explained(make_app: Any, paired: RealAgent) -> None:
     client = make_app(TESTING=False, SECRET_KEY=None, WTF_CSRF_ENABLED=False).test_client()
     assert "has no SECRET_KEY" in client.post(f"{PREFIX}/failover").text
@@ -117,6 +118,7 @@ def test_a_missing_secret_key_is_explained(make_app: Any, paired: RealAgent) -> 
     assert post(client, "failover").status_code == 200
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "status"), [(Exception, 409), (DBAPIError, 500)])
 @pytest.mark.usefixtures("own_app")
 def test_blueprint_error_handler_decides_the_http_status_of_a_refused_database_write(

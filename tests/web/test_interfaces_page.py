@@ -86,6 +86,7 @@ def find_fetch_messages(page: str) -> list[str]:
 # ---- looking ----
 
 
+@pytest.mark.slow
 def test_interface_section_has_a_column_per_gateway_and_omits_link_ports(client: Any, editable: RealAgent) -> None:
     add_ports(editable, "ports", {**port("dsl0", "192.0.2.9/24"), "leased": ["192.0.2.9/24"]})
     page = client.get(PREFIX + "/").text
@@ -216,6 +217,7 @@ def test_agent_findings_are_shown_beside_their_fields(client: Any, editable: Rea
     assert "no interface wan0" in find_field_messages(answer.text, "interfaces-1-other")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["<script>alert(1)</script>", "../../etc/passwd", "wan0\x1b[2J", "x" * 5000, ""])
 def test_a_forged_form_row_changes_nothing(client: Any, editable: RealAgent, name: str) -> None:
     answer = save(client, interfaces__1__port=name, interfaces__1__other="203.0.113.3/29")
@@ -336,6 +338,7 @@ def test_fetch_button_is_safe_with_hostile_port_names(client: Any, editable: Rea
 # ---- who may ----
 
 
+@pytest.mark.slow
 def test_viewer_cannot_change_addresses(make_app: Any, editable: RealAgent) -> None:
     client = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: action == "view").test_client()
     page = client.get(PREFIX + "/?read_back=1").text

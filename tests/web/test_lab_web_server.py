@@ -53,9 +53,8 @@ def connect(port: int) -> socket.socket:
             time.sleep(0.1)
 
 
-@pytest.mark.parametrize(
-    "sent", [HALF, pytest.param(UNREAD, marks=pytest.mark.slow)], ids=["half a request", "an answer that nobody takes"]
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("sent", [HALF, UNREAD], ids=["half a request", "an answer that nobody takes"])
 def test_stalled_clients_do_not_block_the_server_threads(port: int, sent: bytes) -> None:
     with connect(port) as first:  # the limit applies only to connections that the server was ready for
         first.sendall(b"HEAD / HTTP/1.0\r\n\r\n")

@@ -218,6 +218,7 @@ def test_app_that_fails_on_the_old_schema_is_migrated_where_its_migrations_are(
     assert choose_directory([str(flask), "db", "upgrade", "r2", "-d", "history"], {"env": {}}, [None, "/"]) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("mode", "changed"), [("lead", False), ("follow", True), ("in_place", True)])
 def test_migration_takes_over_only_if_this_gateway_migrates_first_and_the_schema_changed(
     app: Flask, steps: Agent, mode: str, changed: bool
@@ -247,6 +248,7 @@ def test_failed_migration_program_ends_the_migration_and_tells_the_operator_what
     assert (result.exit_code, steps.calls) == (1, ["begin", "end"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("before_s", "after_s"), [(1800.5, 1800), (5.0, 60), (None, None)])
 def test_failed_takeover_restores_the_maintenance_that_it_has_ended(
     app: Flask, steps: Agent, monkeypatch: pytest.MonkeyPatch, before_s: float | None, after_s: int | None

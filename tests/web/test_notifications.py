@@ -142,6 +142,7 @@ def test_editing_a_target_keeps_its_name_and_its_stored_password(client: FlaskCl
     assert post_form(client, "/target/night", revision=1, **TYPED).status_code == 409, "somebody saved meanwhile"
 
 
+@pytest.mark.slow
 def test_sending_a_test_notification_shows_the_servers_reply(client: FlaskClient, with_target: RealAgent) -> None:
     assert post_form(client, "/target/night/test").status_code == 303
     assert "delivered. It answered 200 OK." in client.get(PAGE).text
@@ -153,11 +154,13 @@ def test_sending_a_test_notification_shows_the_servers_reply(client: FlaskClient
     assert "✓" not in flashed
 
 
+@pytest.mark.slow
 def test_notification_target_is_removed(client: FlaskClient, with_target: RealAgent) -> None:
     assert post_form(client, "/target/night/remove").status_code == 303
     assert saved_targets(with_target) == []
 
 
+@pytest.mark.slow
 def test_element_ids_are_unique_and_each_label_has_its_field(client: FlaskClient, with_target: RealAgent) -> None:
     page = client.get(PAGE).text
     ids = re.findall(r' id="([^"]+)"', page)

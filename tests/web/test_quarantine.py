@@ -78,6 +78,7 @@ def test_quarantined_row_is_shown_with_its_label_and_the_users_local_time(
     assert "The change to voucher KX7-22Q was applied again." in get_page(client, answer.location)
 
 
+@pytest.mark.slow
 def test_settings_page_links_to_the_quarantine_with_its_count(client: Any, with_quarantine: RealAgent) -> None:
     page = get_page(client, PREFIX + "/")
     assert f'href="/network/cluster/quarantine?node={PEER_ID}">Quarantine on gateway-b: 3 …</a>' in page

@@ -55,6 +55,7 @@ def test_forced_failover_is_offered_only_while_the_pair_is_not_ready(client, pai
     assert 'name="force"' in parts(client)["plan_maintenance"]
 
 
+@pytest.mark.slow
 def test_page_rest_and_command_line_can_force_a_failover(client, paired, run):
     client.post(f"{PREFIX}/failover", data={"force": "y"})
     client.post(f"{PREFIX}/api/failover", json={"force": True}, headers={"X-HSMX-Cluster": "1"})

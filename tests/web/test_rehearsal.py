@@ -175,6 +175,7 @@ def test_rehearsal_durations_are_formatted_like_other_durations():
     assert text.format_milliseconds is format_milliseconds
 
 
+@pytest.mark.slow
 def test_a_failed_rehearsal_is_one_alarm_on_each_gateway(pair, client, app_of):
     pair.mute.add("B")
     client.post(f"{PAGE}/begin")

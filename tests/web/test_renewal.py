@@ -144,12 +144,14 @@ def test_view_only_user_cannot_change_a_certificate_renewal(make_app: Callable[.
     assert START not in client.get(PAGE).text
 
 
+@pytest.mark.slow
 def test_check_button_checks_the_certificates_of_both_gateways(client: Any, paired: RealAgent) -> None:
     assert client.post(PAGE + "/look").status_code == 303
     assert ("renewal_look", {}) in paired.calls
     assert "Both certificates have been checked" in text(client)
 
 
+@pytest.mark.slow
 def test_renewal_page_shows_the_agents_refusal(client: Any, paired: RealAgent) -> None:
     paired.dictate(renewal_begin=RequestRefused("The HTTPS port is not stated.", "Set HSMX_CLUSTER_HTTPS."))
     answer = client.post(PAGE + "/begin", data={"kind": "certificate"})
@@ -196,6 +198,7 @@ def test_the_https_setting_is_passed_to_the_agent(make_app: Callable[..., Any], 
         assert agent_config().https == where
 
 
+@pytest.mark.slow
 def test_rest_api_begins_and_ends_a_certificate_renewal(client: Any, paired: RealAgent) -> None:
     api = PREFIX + "/api/renewal"
     headers = {"X-HSMX-Cluster": "1"}
@@ -226,6 +229,7 @@ def test_a_gateway_that_is_away_is_not_shown_as_passive(own_app: Flask) -> None:
     assert "Check both" not in page_text
 
 
+@pytest.mark.slow
 def test_a_lone_gateway_checks_one_certificate(client: Any, paired: RealAgent) -> None:
     paired.dictate(renewal_look={"gateways": [{}]})
     assert "The certificate has been checked." in client.post(PAGE + "/look", follow_redirects=True).text

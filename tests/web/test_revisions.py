@@ -136,6 +136,7 @@ def test_post_without_the_review_step_saves_settings_permanently(client: Any, wo
     assert unconfirmed(world) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("action", ["preview", "review", "try"])
 def test_review_links_the_new_address_if_the_current_one_is_removed(client: Any, world: World, action: str) -> None:
     page = client.post(f"{PREFIX}/", data={**MOVED, "action": action}, base_url=f"https://{LAN_ADDRESS}:8443")

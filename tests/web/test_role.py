@@ -92,6 +92,7 @@ def test_each_app_has_the_role_of_its_own_gateway(cluster: HSMXCluster, paired: 
     assert cluster.role() == "unknown"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("gateway", "runs"), [("standalone", True), ("paired", True), ("passive", False)])
 def test_example_job_from_the_manual_runs_only_on_a_gateway_that_serves_guests(
     cluster: HSMXCluster, request: pytest.FixtureRequest, tmp_path: Path, gateway: str, runs: bool

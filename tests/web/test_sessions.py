@@ -63,6 +63,7 @@ def gateway(make_app: Any, paired: RealAgent, tmp_path: Path, monkeypatch: pytes
     engine.dispose()
 
 
+@pytest.mark.slow
 def test_a_form_can_be_opened_and_sent_on_the_passive_gateway(gateway: Gateway) -> None:
     gateway.active = False
     client = gateway.app.test_client()
@@ -73,6 +74,7 @@ def test_a_form_can_be_opened_and_sent_on_the_passive_gateway(gateway: Gateway) 
     assert client.post(f"{PREFIX}/failover", data={"csrf_token": token[1]}).status_code == 303
 
 
+@pytest.mark.slow
 def test_login_on_the_passive_gateway_is_saved_to_the_database_once_it_becomes_active(gateway: Gateway) -> None:
     gateway.active = False
     client = gateway.app.test_client()

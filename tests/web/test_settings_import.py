@@ -41,6 +41,7 @@ def test_an_export_is_read_as_windows_saves_it(exported: str, import_: Import) -
         assert import_(exported.replace("\n", "\r\n").encode(encoding)).output == "Nothing would change.\n"
 
 
+@pytest.mark.slow
 def test_a_harmless_change_is_shown_and_saved_for_good(exported: str, import_: Import, world: World) -> None:
     changed = exported.replace('"boot_hold_s": 3', '"boot_hold_s": 9')
     assert "Start-up delay: 3 s -> 9 s\nNothing was saved." in import_(changed, "--dry-run").output
@@ -51,6 +52,7 @@ def test_a_harmless_change_is_shown_and_saved_for_good(exported: str, import_: I
     assert (get_applied_hold_s(world.b), unconfirmed(world)) == (9, None)
 
 
+@pytest.mark.slow
 def test_a_change_that_can_lock_out_is_asked_for_and_saved_on_trial(
     exported: str, import_: Import, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -171,6 +173,7 @@ def add_target(exported: str, **changes: object) -> str:
     return json.dumps(json.loads(exported)["settings"] | {"notify": [WEBHOOK | changes]})
 
 
+@pytest.mark.slow
 def test_a_new_webhook_without_its_key_is_saved_with_a_warning(exported: str, import_: Import) -> None:
     result = import_(add_target(exported), "--yes")
     assert result.exit_code == 0

@@ -66,12 +66,14 @@ def test_page_shows_that_the_peer_is_unreachable(client: FlaskClient, peer_off: 
     assert "is unreachable" in client.get(PREFIX + "/").text
 
 
+@pytest.mark.slow
 def test_page_shows_that_the_peer_is_in_maintenance(client: FlaskClient, paired: RealAgent) -> None:
     paired.pair.b.call("maintenance", on=True)
     paired.pair.wait_until(lambda: paired.call("status")["peer"]["maintenance"])
     assert "is in maintenance" in client.get(PREFIX + "/").text
 
 
+@pytest.mark.slow
 def test_page_shows_that_the_peer_is_active_too(client: FlaskClient, paired: RealAgent) -> None:
     paired.amend("status", peer={"role": "active"})
     assert "reports that it is active too" in client.get(PREFIX + "/").text
@@ -101,6 +103,7 @@ def test_page_shows_alarms_and_cut_links(client: FlaskClient, sync_cut: RealAgen
     assert "✕" in page
 
 
+@pytest.mark.slow
 def test_hostile_names_are_escaped(client: FlaskClient, paired: RealAgent) -> None:
     bad = "<script>alert(1)</script>{{7*7}}"
     paired.amend("status", peer={"name": bad})
@@ -372,6 +375,7 @@ def test_failover_dialog_shows_whether_the_peer_is_ready(client: FlaskClient, pa
     assert "A failover would not work now" in parts["plan_failover"]
 
 
+@pytest.mark.slow
 def test_disconnected_link_shows_no_outdated_measurements(client: FlaskClient, sync_cut: RealAgent) -> None:
     page = client.get(PREFIX + "/").text
     row = page[page.index('<th scope="row">Sync link') :]
@@ -441,6 +445,7 @@ def test_failover_dialog_describes_the_effect(client: FlaskClient, editable: Rea
     assert "gateway-b is active now. It took 6.2 ms." in client.get(PREFIX + "/").text
 
 
+@pytest.mark.slow
 def test_refused_failover_is_shown(client: FlaskClient, alone: RealAgent) -> None:
     answer = client.post(PREFIX + "/failover")
     assert answer.status_code == 409

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import Any
 
+import pytest
 from click.testing import Result
 
 from flask_hsmx_cluster.errors import RequestRefused
@@ -50,6 +51,7 @@ def test_command_tells_both_kinds_of_question_apart(run: Callable[..., Result], 
     ]
 
 
+@pytest.mark.slow
 def test_answer_without_a_question_changes_nothing(run: Callable[..., Result], passive: RealAgent) -> None:
     for words, refusal in (([], "No question is open"), (["typo"], "typo is no table"), (["--keep-local"], "names of")):
         assert refusal in run("share", *words, code=1).output

@@ -53,6 +53,7 @@ def test_takeover_form_warns_and_requires_the_operators_name_and_a_confirmation(
     assert waiting_for_peer.list_arguments("take_over") == [{"by": "Ada"}]
 
 
+@pytest.mark.slow
 def test_takeover_command_requires_the_peers_name_as_confirmation(app: Flask, waiting_for_peer: RealAgent) -> None:
     refused = app.test_cli_runner().invoke(args=["cluster", "take-over", "--by", "Ada"], input="gateway-a\n")
     assert refused.exit_code == 1
@@ -64,6 +65,7 @@ def test_takeover_command_requires_the_peers_name_as_confirmation(app: Flask, wa
     assert waiting_for_peer.list_arguments("take_over") == [{"by": "Ada"}], done.output
 
 
+@pytest.mark.slow
 def test_takeover_command_is_refused_unless_the_gateway_is_waiting_for_its_peer(app: Flask, paired: RealAgent) -> None:
     result = run(app, "take-over", "--yes")
     assert result.exit_code == 1

@@ -75,6 +75,7 @@ def test_short_unknown_json_key_resembling_a_supplied_key_is_not_treated_as_a_ty
     assert drop_custom_keys({"nodes": [], "notes": []}, Settings, "settings") == ["settings.notes"]
 
 
+@pytest.mark.slow
 def test_custom_keys_are_listed_in_the_reply_and_not_sent_to_the_agent(client: Any, paired: RealAgent) -> None:
     current = client.get("/network/cluster/api/settings").json
     settings = current["settings"] | {"comment": {"by": "ansible"}}

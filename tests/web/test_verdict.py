@@ -371,6 +371,7 @@ def test_an_old_answer_does_not_outrank_an_older_alarm(formed_pair: SimulatedPai
     assert judge(status)["state"] == "offline"
 
 
+@pytest.mark.slow
 def test_one_lost_uplink_of_two_is_no_outage_by_itself(formed_pair: SimulatedPair) -> None:
     status = build_status(formed_pair, ("pppoe_fibre", "critical"), served_s={})
     status["guest_path"]["uplinks"].append("wan1")
@@ -518,6 +519,7 @@ def test_an_open_question_offers_the_forced_failover_that_it_needs(client: Any, 
     assert "Fail over anyway" not in client.get(f"{PREFIX}/maintenance").text
 
 
+@pytest.mark.slow
 def test_a_gateway_that_serves_is_not_told_that_it_takes_over_again(client: Any, paired: RealAgent) -> None:
     page = client.post(f"{PREFIX}/maintenance", data={"on": "0"}, follow_redirects=True).text
     assert "This gateway goes on serving the guests." in page

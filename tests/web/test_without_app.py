@@ -221,6 +221,7 @@ def test_cluster_command_works_without_loading_the_flask_app(paired: RealAgent, 
     assert ("KeyError: 'FIRMWARE_KEY'" in result.stderr) == (run is not hsmx_cluster)
 
 
+@pytest.mark.slow
 def test_cluster_command_uses_the_flask_app_if_the_app_loads(paired: RealAgent, app: Flask) -> None:
     senders = []
     with failover_requested.connected_to(lambda sender, **_: senders.append(sender)):

@@ -23,6 +23,7 @@ def make_archive(gateway: Gateway, size: int, is_unfetched: bool = False) -> Pat
     return path
 
 
+@pytest.mark.slow
 def test_list_prefers_only_copies_and_large_archives(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(agent, "MAX_LISTED", 2)
     for size in (1, 30, 20):
@@ -36,6 +37,7 @@ def test_list_prefers_only_copies_and_large_archives(world: World, monkeypatch: 
     assert all(each["kept_at"].endswith("+00:00") for each in found["archives"])
 
 
+@pytest.mark.slow
 def test_archive_names_its_first_files_and_bears_the_date_of_its_latest(world: World) -> None:
     path = make_archive(world.a, 1)
     path = path.rename(path.with_name("000001-2001-02-03T04.05.06Z"))

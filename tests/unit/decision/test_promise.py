@@ -29,6 +29,7 @@ def test_generated_guarantees_documentation_is_up_to_date(path: Path) -> None:
     assert path.read_text() == GENERATED[path](), AGAIN
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("table", TABLES, ids=lambda table: table.title)
 def test_each_input_combination_is_in_exactly_one_table_row(table: Table) -> None:
     rows = table.rows()

@@ -56,6 +56,7 @@ def test_dhclient_begins_with_the_known_lease_each_time_that_it_is_asked(tmp_pat
         assert wait_for_calls(tmp_path, 2) == [known, "dhclient"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "dhclient", ["exit 127", "exit 1", PASSES_TEST + "exit 1"], ids=["missing", "confined", "fails"]
 )

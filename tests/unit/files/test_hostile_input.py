@@ -152,6 +152,7 @@ def test_links_on_the_passive_gateway_stay_unless_a_file_replaces_them(pair: Pai
     assert not (pair.passive_root / "current").is_symlink()
 
 
+@pytest.mark.slow
 def test_directory_with_only_excluded_files_does_not_change_the_digest(pair: Pair) -> None:
     for name in ("theme", "other"):
         (pair.active_root / name).mkdir()
@@ -164,6 +165,7 @@ def test_directory_with_only_excluded_files_does_not_change_the_digest(pair: Pai
     assert pair.in_sync
 
 
+@pytest.mark.slow
 def test_file_reported_as_changed_is_copied_despite_equal_size_and_mtime(pair: Pair) -> None:
     for directory, text in ((pair.active_root, "new"), (pair.passive_root, "old")):
         (directory / "page").write_text(text)
@@ -193,6 +195,7 @@ def test_directories_do_not_count_towards_the_deletion_limit(pair: Pair) -> None
     assert (pair.passive_root / "file9").exists()
 
 
+@pytest.mark.slow
 def test_abandoned_partial_file_is_removed(pair: Pair) -> None:
     (pair.active_root / "sub").mkdir()
     (pair.active_root / "sub" / "page").write_text("x")

@@ -107,6 +107,7 @@ def test_open_entries_and_what_is_not_shared_stay_untouched(portal: Path) -> Non
     assert read_stamps(*excluded, *others) == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("other", "is_opened"), [("theme/twin", True), ("../secret", False), ("site.key", False)])
 def test_file_with_hard_links_is_opened_only_if_all_its_names_are_shared(
     portal: Path, other: str, is_opened: bool

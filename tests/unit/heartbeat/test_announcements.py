@@ -151,6 +151,7 @@ def test_nothing_is_announced_after_the_addresses_are_released() -> None:
     assert announcer.due == NEVER
 
 
+@pytest.mark.slow
 def test_frame_built_from_the_template_parses_in_scapy() -> None:
     """Scapy builds one template frame per port, and each address is inserted into it."""
     from scapy.layers.l2 import ARP, Ether

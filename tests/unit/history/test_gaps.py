@@ -46,6 +46,7 @@ def test_downtime_is_listed_while_the_only_running_gateway_stays_passive(pair: P
     assert "both gateways were passive" in pair.ask("A", "incident", id=link)["text"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("resumes", [False, True])
 def test_no_downtime_is_listed_for_a_period_in_which_the_virtual_ip_answered(pair: Pair, resumes: bool) -> None:
     pair.dead.add("A")

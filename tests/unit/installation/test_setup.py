@@ -76,6 +76,7 @@ def test_a_run_that_is_interrupted_at_any_moment_is_completed_by_the_next(tmp_pa
             assert gateway.describe() == whole.describe(), moment
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("options", "typed"), [(CREATE, "n\n"), (CREATE, ""), (f"{JOIN} --dry-run", "y\n")])
 def test_nothing_is_changed_until_the_plan_is_accepted(gateway: FakeMachine, options: str, typed: str) -> None:
     assert "Give sync0 the address 192.168.254.1/30" in gateway.setup(options, typed).output
@@ -190,6 +191,7 @@ def test_an_interface_of_another_network_manager_is_refused(
     assert_refused(gateway, CREATE, "NetworkManager manages sync0")
 
 
+@pytest.mark.slow
 def test_similar_names_comments_and_link_local_addresses_are_no_use(gateway: FakeMachine) -> None:
     gateway.add_address("sync0", "fe80::1/64")
     gateway.write("etc/network/interfaces.d/other", "# sync0\nauto sync01 async0\n address 192.168.254.13/30\n")
@@ -252,6 +254,7 @@ def test_only_root_may_run_it(gateway: FakeMachine) -> None:
         assert_refused(gateway, CREATE, "Only root")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [CREATE, JOIN])
 def test_a_member_whose_agent_is_stopped_is_left_alone(gateway: FakeMachine, options: str) -> None:
     NodeStore(gateway.root / FILE_NAME).close()
@@ -298,6 +301,7 @@ def test_the_second_gateways_command_keeps_the_options_and_names_no_address_for_
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("answer", "joins"), [("n", False), ("", False), ("y", True)])
 def test_a_gateway_with_more_rows_asks_again_before_it_joins(gateway: FakeMachine, answer: str, joins: bool) -> None:
     set_join_preview(gateway.agent, warned=True)

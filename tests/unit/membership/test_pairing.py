@@ -142,6 +142,7 @@ def test_the_number_of_pairing_sessions_is_limited() -> None:
     assert len(inviter._sessions) == pairing.MAX_SESSIONS
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=300))
 def test_pairing_message_of_arbitrary_bytes_is_refused(data: bytes) -> None:
     inviter = make_offerer()

@@ -274,6 +274,7 @@ def test_a_database_that_is_still_starting_is_part_of_the_absence(site: Site, up
     assert list_causes(site) == {"alarm_data_problem": cause}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("earlier_s", "follows"), [(1, "path_service"), (8, "path_service"), (600, None)])
 @pytest.mark.parametrize("doubt", ["silence", "unseen"])
 def test_a_doubt_leads_on_the_page_but_follows_from_a_link_just_lost_in_the_history(

@@ -358,6 +358,7 @@ def test_maintenance_survives_a_restart_and_expires(world: World, monkeypatch: p
     assert world.b.store.maintenance_until() is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("step_s", "left_s"), [(-50 * 365 * 86400, 600), (-100, 600), (100, 500), (700, 0)])
 def test_maintenance_never_gets_longer_by_the_clock_after_a_boot(
     world: World, monkeypatch: pytest.MonkeyPatch, step_s: int, left_s: int

@@ -104,6 +104,7 @@ def test_queued_notices_are_translated_after_a_restart(tmp_path: Path) -> None:
     assert IN_GERMAN in body(*state.deferred[0].news)
 
 
+@pytest.mark.slow
 def test_the_passive_gateways_alarm_is_translated(pair: Pair) -> None:  # noqa: F811
     def send(target: Target, message: Message) -> Any:
         sent.append(message)

@@ -17,6 +17,7 @@ def test_only_the_failover_that_maintenance_requests_is_no_warning(pair: Pair, r
     assert pair.run(60) == sent
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("maintenance", "sent"), [(True, []), (False, ["A: event peer_stopped"])])
 def test_stop_of_the_spare_is_sent_only_outside_its_maintenance(pair: Pair, maintenance: bool, sent: list[str]) -> None:
     pair.maintenance = maintenance

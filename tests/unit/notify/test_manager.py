@@ -47,6 +47,7 @@ def test_active_gateway_sends_the_notifications_of_both_gateways(pair: Pair) -> 
     assert sorted(pair.run(60)) == ["A: over disk", "A: over path_sync"]
 
 
+@pytest.mark.slow
 def test_a_failover_repeats_no_notification(pair: Pair) -> None:
     pair.alarms = {"A": ["path_sync"], "B": ["path_sync", "carrier_lan0"]}
     assert len(pair.run(60)) == 2
@@ -56,6 +57,7 @@ def test_a_failover_repeats_no_notification(pair: Pair) -> None:
     assert pair.run(120) == ["B: event active"]
 
 
+@pytest.mark.slow
 def test_surviving_gateway_sends_a_notification_about_its_takeover(pair: Pair) -> None:
     pair.alarms["A"] = ["carrier_lan0"]
     assert pair.run(60) == ["A: raised carrier_lan0"]
@@ -68,6 +70,7 @@ def test_surviving_gateway_sends_a_notification_about_its_takeover(pair: Pair) -
     assert sorted(pair.run(60)) == ["B: event active", "B: raised peer"], "A's alarm is not over: nobody can know"
 
 
+@pytest.mark.slow
 def test_a_passive_gateway_notifies_directly_if_the_active_one_is_unreachable(pair: Pair) -> None:
     pair.world.cut = True
     pair.alarms["B"] = ["hold"]
@@ -77,11 +80,13 @@ def test_a_passive_gateway_notifies_directly_if_the_active_one_is_unreachable(pa
     assert pair.run(60) == ["A: over hold"]
 
 
+@pytest.mark.slow
 def test_the_active_gateway_sends_the_passive_gateways_events(pair: Pair) -> None:
     pair.world.b.store.record("verify_differs", "critical", "This gateway's data differs from A's")
     assert pair.run(30) == ["A: event verify_differs"]
 
 
+@pytest.mark.slow
 def test_a_lost_reply_causes_no_duplicate_notification(pair: Pair) -> None:
     lost = []
 
@@ -168,6 +173,7 @@ def test_mail_is_resent_only_to_the_temporarily_refused_recipient_even_after_a_r
     assert bool(pair.notifiers["A"].alarms()) is for_ever
 
 
+@pytest.mark.slow
 def test_notice_that_the_gateway_is_already_sending_is_not_also_forwarded_to_the_peer(
     pair: Pair, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -187,6 +193,7 @@ def test_notice_delivered_just_before_the_agent_stops_is_removed_from_the_queue(
     assert not state.StateFile.load(str(pair.world.root / "A")).targets["noc"].waiting
 
 
+@pytest.mark.slow
 def test_the_delivery_alarm_clears_when_the_gateway_becomes_passive(pair: Pair) -> None:
     pair.post.refuses = "x.example refuses the connection."
     pair.alarms["A"] = ["disk"]
@@ -256,6 +263,7 @@ def test_event_is_notified_only_if_no_alarm_reports_the_same_thing() -> None:
     ]
 
 
+@pytest.mark.slow
 def test_routine_event_is_not_notified(pair: Pair) -> None:
     pair.world.a.store.record("pppoe_down", "warning", "It has ended.", facts={"routine": True})
     assert pair.run(60) == []
@@ -296,6 +304,7 @@ def test_the_summary_matches_the_status_without_reading_the_store(
     assert world.a.agent.get(NotifyManager)._get_summary == world.a.agent.status.get_summary
 
 
+@pytest.mark.slow
 def test_message_parts_delivered_before_a_failure_are_not_resent(pair: Pair) -> None:
     def send_first(_target: Target, message: Message) -> FakeSender:
         arrived.append(message.news[0].key)
@@ -309,6 +318,7 @@ def test_message_parts_delivered_before_a_failure_are_not_resent(pair: Pair) -> 
     assert pair.notifiers["A"].alarms() == []
 
 
+@pytest.mark.slow
 def test_the_status_page_link_uses_the_virtual_ip_on_the_active_gateway(pair: Pair) -> None:
     notifier = pair.notifiers["A"]
     assert notifier._build_message((), "").link == f"http://{LAN_ADDRESS}/network/cluster/"
@@ -321,6 +331,7 @@ def test_a_new_target_is_in_the_status_before_the_first_poll(pair: Pair) -> None
     assert [row["name"] for row in pair.notifiers["A"].get_status()] == ["noc"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "key"), [("A", "path_sync"), ("B", "disk"), ("B", "peer_web_app")])
 def test_unchecked_alarm_gets_no_all_clear(pair: Pair, name: str, key: str) -> None:
     pair.alarms[name] = [key]
@@ -331,6 +342,7 @@ def test_unchecked_alarm_gets_no_all_clear(pair: Pair, name: str, key: str) -> N
     assert pair.run(15) == [f"A: over {key}"]
 
 
+@pytest.mark.slow
 def test_alarm_of_the_pair_does_not_end_with_the_gateway_that_found_it(pair: Pair) -> None:
     pair.alarms["B"] = ["loss_sync"]
     assert pair.run(15) == ["A: raised loss_sync"]
@@ -350,6 +362,7 @@ def test_alarm_that_gives_way_to_another_gets_no_all_clear(pair: Pair, key: str,
     assert pair.run(45) == [f"A: raised {successor}"]
 
 
+@pytest.mark.slow
 def test_test_message_counts_as_a_delivery_until_the_target_is_edited(world: World, pair: Pair) -> None:
     notifier = pair.notifiers["A"]
     notifier.send_test_message(SendTestMessage(name="noc"))

@@ -110,6 +110,7 @@ def test_a_doubt_is_as_severe_as_its_alarm(critical: str, severity: str) -> None
     assert tracker.severity == severity
 
 
+@pytest.mark.slow
 def test_the_active_gateway_corrects_what_the_passive_one_said_while_it_was_cut_off(pair: Pair) -> None:
     pair.world.cut = True
     pair.verdicts["B"] = "unknown"
@@ -120,6 +121,7 @@ def test_the_active_gateway_corrects_what_the_passive_one_said_while_it_was_cut_
     assert "(Guests are online and protected)" in pair.post.subjects[-1]
 
 
+@pytest.mark.slow
 def test_maintenance_and_a_moment_of_doubt_send_nothing(pair: Pair) -> None:
     pair.maintenance = True
     assert run(pair, 90, "unprotected") + run(pair, 3, "unknown") + run(pair, 30, "protected") == []

@@ -366,6 +366,7 @@ def test_only_the_tail_of_conntrackds_log_is_read(tmp_path: Path) -> None:
 # pppd -------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_pppd_that_floods_its_log_is_killed(tmp_path: Path) -> None:
     program = tmp_path / "pppd"
     program.write_text("#!/bin/sh\nexec yes 'PPP session is 7'\n")

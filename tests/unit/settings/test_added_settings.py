@@ -40,6 +40,7 @@ def count_json_rows(gateway: Gateway) -> int:
         return len(records.read_rows_of_optional_table(session, REVISION_JSON))
 
 
+@pytest.mark.slow
 def test_only_a_revision_that_uses_the_setting_is_stored_as_json_until_the_gateway_leaves(world: World) -> None:
     save(world.a, 300)
     assert world.b.store.revision_state().applied.settings.advanced.stale_wait_s == 300

@@ -51,6 +51,7 @@ def test_outdated_units_outlast_the_agent_but_not_a_reboot(world: World, monkeyp
     assert (running.outdated, running.fingerprints) == ({}, turn.fingerprints)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("reasons", "warnings"), [(["request"], 0), (["request", "request"], 1), (["fault"], 1)])
 def test_only_the_announced_failover_is_no_warning(pair: Pair, reasons: list[str], warnings: int) -> None:
     agent = pair.world.a.agent
