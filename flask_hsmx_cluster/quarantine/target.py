@@ -1,6 +1,9 @@
 """The table to which :mod:`.reapply` applies quarantined changes: locks its rows, and builds the statements.
 
 Values are text, as PostgreSQL writes them and the quarantine stores them.
+
+*Mirrored* columns are pairs whose values a trigger swaps in rows from the peer. That trigger fires for these writes
+too, so the values are swapped beforehand.
 """
 
 import json
@@ -122,8 +125,8 @@ class TargetTable:
         if row.place:
             return f"tableoid = {row.place[0]} AND ctid = '{row.place[1]}'"
         conditions = [
-            f"{operation} {self._build_literal(row.values[name])}::{self.table.every[name].type.base}"
-            for name, operation in self._comparisons.items()
+            f"{column_equals} {self._build_literal(row.values[name])}::{self.table.every[name].type.base}"
+            for name, column_equals in self._comparisons.items()
             if name in row.values
         ]
         if conditions and not self.table.needs_full_identity:

@@ -113,7 +113,7 @@ class CommitMode:
 
     @property
     def synchronous(self) -> bool:
-        """Whether commits are known to wait for the peer, even if degraded mode is about to end that."""
+        """Whether a test commit was seen waiting for the peer, even if degraded mode is about to end that."""
         return self.waiting is Waiting.TESTED
 
     def commits_wait_for_peer(self) -> bool:

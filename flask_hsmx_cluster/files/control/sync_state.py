@@ -40,7 +40,7 @@ class SyncState:
     :param peer_digests: the peer's digest of each tree, keyed by the tree's name.
     :param details: the further details that the peer reports about each tree, such as its links.
     :param questions: the number of deletions that await approval on the peer, by tree.
-    :param gone: the number of all files that were deleted with those.
+    :param gone: the number of all files that the active gateway has deleted, including those that need no approval.
     :param synchronised: the trees that were equal at the last comparison, and have not changed since.
     :param synchronised_at: the wall time at which each tree was last equal.
     :param offered_at: on the active gateway, since when each tree is to be fetched, on the boot clock.

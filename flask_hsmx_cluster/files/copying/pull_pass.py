@@ -116,6 +116,7 @@ class PullPass(SyncPass):
         arrived_before = self._recall_arrivals(common_ns)
         changes = self._select_admitted(run_dry(self._build_dry_run_command(checksum=repair), self._scope))
         self._read_withheld_list()
+        # This pass outdates the record of the files with which this gateway last became active.
         self._files.forget_merge_base(self._tree.name)
         # Set the permissions first, so that no new content lands in a file that too many users may read.
         mode_problem = self._apply_file_permissions(self._tree, changes)
@@ -145,7 +146,7 @@ class PullPass(SyncPass):
             )
         if self._scope and (asks or any(map(self._may_have_left_scope, changes))):
             raise FullPassNeeded
-        lacking = sum(item.is_deleted and not item.is_directory for item in changes)
+        lacking = sum(item.is_deleted and not item.is_directory for item in changes)  # also the routine deletions
         if asks:
             if not awaits_approval:
                 with self._state.lock:
@@ -174,7 +175,8 @@ class PullPass(SyncPass):
                 self._state.arrived -= arrived_before | {item.path for item in changes}
             if not asks:
                 counted = min(self._result.deleted, plan.deleted_files)
-                self._state.record_comparing_pass(counted, min(self._result.deleted, lacking) - counted)
+                routine_count = min(self._result.deleted, lacking) - counted  # these count towards no limit
+                self._state.record_comparing_pass(counted, routine_count)
 
     def _recall_arrivals(self, common_ns: int) -> set[bytes]:
         """Return the files that have arrived before this pass, and may be the new names of moved ones."""
@@ -297,22 +299,23 @@ class PullPass(SyncPass):
         waiting, gone, moving = blocked.waiting, blocked.gone, blocked.moving
         arrived = (path for path in blocked.paths if os.path.lexists(os.path.join(inbox, os.fsdecode(path))))
         folders_first = sorted(arrived, key=waiting.__contains__)
-        # Each path, with the old name of the entry that is there.
-        ready = {path: path for path in folders_first if moves.holds_only(root, path, gone)}
-        sizes = {path: waiting[path] for path in ready if path in waiting}
-        exchanged = moves.find_moves(root, moves.read_sizes(root, ready), sizes, inbox)
-        deleted = list(moves.read_sizes(root, (path for path in gone if _is_within(path, ready))))
-        self._prepare_archive([*moves.read_sizes(root, ready), *deleted])
+        # Each path, with the old name of the entry that is there. The archive gets the entry under that name.
+        old_name_at = {path: path for path in folders_first if moves.holds_only(root, path, gone)}
+        sizes = {path: waiting[path] for path in old_name_at if path in waiting}
+        exchanged = moves.find_moves(root, moves.read_sizes(root, old_name_at), sizes, inbox)
+        deleted = list(moves.read_sizes(root, (path for path in gone if _is_within(path, old_name_at))))
+        self._prepare_archive([*moves.read_sizes(root, old_name_at), *deleted])
         installed = set()
         self._rsync.abort_if_stopped()  # this gateway may have become active during the hashing
         with self._archive_replaced_and_deleted_files() as (holding, received):
             held = os.fsencode(os.path.relpath(holding, root))
-            places = dict(ready)
-            for old, new in exchanged.items():  # or that file would be missing between two installations
-                if moves.swap(root, place := places[old], new):
-                    ready[place], ready[new] = ready[new], old
-                    places[ready[place]] = place
-            for path, old in ready.items():
+            place_of = dict(old_name_at)
+            # First swap each file to the path that is to get its content, so that the content is never missing.
+            for old, new in exchanged.items():
+                if moves.swap(root, place := place_of[old], new):
+                    old_name_at[place], old_name_at[new] = old_name_at[new], old
+                    place_of[old_name_at[place]] = place
+            for path, old in old_name_at.items():
                 with contextlib.suppress(OSError):  # rsync then makes way, or says why it cannot
                     moves.install(root, path, os.path.join(held, old))
                     installed.add(path)

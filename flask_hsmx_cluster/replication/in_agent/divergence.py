@@ -23,6 +23,13 @@ class DivergenceCheck(AgentPart):
     def compare(self) -> Rows:
         """Compare this passive gateway's rows with the active gateway's.
 
+        Its rows can be newer in three cases:
+
+        - It has been active since it last followed the peer, and its data is complete (``may_be_newest``).
+        - It was in the cluster first and has served alone, and the peer never got its initial copy (``is_original``).
+        - It has been active, but its data is incomplete (``has_served``). That counts only if the peer refuses writes
+          until it has this data (``awaits``).
+
         :raises ClusterError: a database or the other gateway does not answer yet.
         """
         if not self._worker.shared:
@@ -31,7 +38,7 @@ class DivergenceCheck(AgentPart):
             own = self._worker.send(GetReceivedPositions())
             if own.get("is_delivered"):
                 return Rows.DELIVERED
-            is_original = own.get("copy") == "served alone" and self._was_here_first()
+            is_original = own.get("copy") == "served alone" and self._is_first_node()
             if not (own["may_be_newest"] or is_original or own.get("has_served")):
                 return Rows.OUTDATED
             request = CompareRows(lsn=own["lsn"], bulk_lsn=own["bulk_lsn"])
@@ -43,19 +50,19 @@ class DivergenceCheck(AgentPart):
         if peer["has_own_writes"] or not (own["may_be_newest"] or peer.get("awaits")):
             return Rows.OUTDATED
         found = self._worker.send(FindOwnWrites(received={"lsn": peer["lsn"], "bulk_lsn": peer["bulk_lsn"]}))
-        if found["has_gone_back"]:
+        if found["has_gone_back"]:  # this database has lost writes that the peer has received
             return Rows.OUTDATED
         if found["has_own_writes"] and not found.get("only_bulk"):
             return Rows.NEWER
         # An empty search proves nothing while the peer is fetching our rows, because its rejoin empties our slot first.
-        # Ask again, since that rejoin may have begun during the search.
+        # The peer isn't whole until that rejoin ends. Ask again, since it may have begun during the search.
         if peer.get("awaits") and not self._rpc.send(request).get("is_whole"):
             return Rows.NEWER
-        if peer.get("has_earlier_writes"):
+        if peer.get("has_earlier_writes"):  # leftovers of its earlier term, which no write of ours outranks
             return Rows.OUTDATED
         return Rows.NEWER_IN_BULK if found["has_own_writes"] else Rows.SAME
 
-    def _was_here_first(self) -> bool:
+    def _is_first_node(self) -> bool:
         settings = self._cluster.settings()
         return settings is not None and settings.nodes[0].node_id == self._cluster.node_id
 
@@ -66,12 +73,12 @@ class DivergenceCheck(AgentPart):
         # If the peer was active more recently, its writes win over leftovers of this gateway's earlier term, such as an
         # unconfirmed commit.
         awaits = self._heartbeat.awaits_peer_data()
-        has_writes = found["has_own_writes"] and not found.get("only_bulk")
+        has_non_bulk_writes = found["has_own_writes"] and not found.get("only_bulk")
         return {
             "lsn": own["lsn"],
             "bulk_lsn": own["bulk_lsn"],
             "has_own_writes": found["has_own_writes"] and not awaits,
-            "has_earlier_writes": has_writes,
+            "has_earlier_writes": has_non_bulk_writes,
             "lacks_copy": own.get("copy", "joined") != "joined",
             "awaits": awaits,
             "is_whole": own.get("is_whole", True),

@@ -42,11 +42,13 @@ def subscribe_new_tables(connection: Connection, peer: Connection, scope: Scope)
     """
     done: list[str] = []
     for stream in subscriptions.read_subscription_states(connection):
-        subscribed = subscriptions.read_subscribed_tables(connection, stream.name)
+        subscribed = subscriptions.read_subscribed_tables(connection, stream.name)  # for each: is it copied yet?
         sent = read_shared_tables(peer, subscriptions.PUBLICATIONS_OF[stream.name], scope)
         if stream.enabled:  # otherwise the rejoin does it
+            # The peer may now share more columns or rows of the tables that are copied already.
+            copied = [table for name, table in sent.items() if subscribed.get(name)]
             with translate_errors(Sentence("Replication of newly shared tables cannot be started")):
-                preservation.keep_local_data(connection, peer, [sent[name] for name in sent if subscribed.get(name)])
+                preservation.keep_local_data(connection, peer, copied)
         new = [table for name, table in sent.items() if name not in subscribed]
         if not stream.enabled or not new or not all(_is_table_shared(scope, table) for table in new):
             continue
@@ -56,7 +58,7 @@ def subscribe_new_tables(connection: Connection, peer: Connection, scope: Scope)
             continue  # this gateway is leaving: every table looks new to a subscription that was dropped
         with translate_errors(Sentence("Replication of newly shared tables cannot be started")):
             preservation.keep_and_clear_new_tables(connection, peer, new)
-            synced_tables.take_unreplicated_tables(connection, new)
+            synced_tables.take_unreplicated_tables(connection, new)  # only to forget them: all rows are copied now
             access.grant_apply_privileges(connection)
             connection.execute(
                 sql.SQL("ALTER SUBSCRIPTION {} REFRESH PUBLICATION WITH (copy_data = true)").format(

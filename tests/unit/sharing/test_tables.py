@@ -55,7 +55,7 @@ def test_local_column_is_not_mirrored_yet() -> None:
 SHARED, LOCAL, NEW = (TableRecord(state, 7) for state in ("shared", "local", "new"))
 EXPECTED, REBUILT = TableRecord("shared"), TableRecord("shared", 6)
 PLATE = TableScope("public", "plate", "shared")
-RUNNING, FOLLOWING = {"is_start": False}, {"followed": ["public.plate"]}
+RUNNING, FOLLOWING = {"is_start": False}, {"shared_by_active": ["public.plate"]}
 UNDECLARED = {"wanted": None}
 #: The records of ``plate`` and of a name that is gone, what the database says of ``plate``, the context, the outcome.
 CASES = {
