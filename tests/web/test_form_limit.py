@@ -37,7 +37,6 @@ def guess(desk: Any, *passwords: str) -> list[int]:
     return [desk.post("/login", data={"password": password}).status_code for password in passwords]
 
 
-@pytest.mark.slow
 def test_sixth_guess_is_refused_until_the_window_has_passed(
     desk: Any, passive: RealAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -91,7 +91,6 @@ def test_the_status_page_is_shown_if_the_agent_has_no_history(client: Any, paire
     assert "no verb" not in response.text
 
 
-@pytest.mark.slow
 def test_status_poll_does_not_resend_an_unchanged_history_timeline(client: Any, pair: Pair) -> None:
     pair.run(1)
     strip = f"{PREFIX}/history/strip?span=day"
@@ -131,7 +130,6 @@ def test_history_page_shows_incidents_and_graphs_with_their_numbers(client: Any,
         )
 
 
-@pytest.mark.slow
 def test_event_texts_are_escaped_and_name_the_user(client: Any, pair: Pair) -> None:
     with user.act_as("<i>ann"):
         pair.record("B", "handover_failed", "warning", "<script>100%", "<b>")

@@ -58,7 +58,7 @@ class DivergenceCheck(AgentPart):
         # The peer isn't whole until that rejoin ends. Ask again, since it may have begun during the search.
         if peer.get("awaits") and not self._rpc.send(request).get("is_whole"):
             return Rows.NEWER
-        if peer.get("has_earlier_writes"):  # leftovers of its earlier term, which no write of ours outranks
+        if peer.get("has_earlier_writes"):  # leftovers of its earlier term count, as we have at most bulk writes
             return Rows.OUTDATED
         return Rows.NEWER_IN_BULK if found["has_own_writes"] else Rows.SAME
 
