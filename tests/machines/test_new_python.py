@@ -1,6 +1,7 @@
 """The upgrade notes take a pair from Debian's Python to the tests' own and back, while guests buy vouchers."""
 
 import re
+import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -94,9 +95,11 @@ def test_no_sale_is_lost_while_a_pair_changes_its_python(released: Pair, report:
         switch(pair, command, PYTHON)
 
     pair.run_in_turn(INSTALL_IN_HOME)
-    command = prepare(f"{HOME}/.local/bin/python{VERSION}", "venv-home")
+    program = f"{HOME}/.local/share/python/bin/python{VERSION}"
+    # Before 3.15, a build that was moved can't make an environment through a link: python/cpython#127440.
+    command = prepare(f"{HOME}/.local/bin/python{VERSION}" if sys.version_info >= (3, 15) else program, "venv-home")
     with no_sale_lost(pair, "only the Python moves, into a home", report):
-        switch(pair, command, f"{HOME}/.local/share/python/bin/python{VERSION}")
+        switch(pair, command, program)
         spare = pair.passive
         before_boot = spare.first_process
         spare.run("systemctl reboot")
