@@ -2,6 +2,9 @@
 
 :mod:`.puller` runs it in the files worker. For the last two, a dry run comes first. It shows which files have only
 moved, and whether so many were deleted that an operator must approve.
+
+The peer's *withheld list* names the entries whose readers aren't the usual ones. :mod:`.closing` gives their copies the
+same readers.
 """
 
 import contextlib
@@ -152,6 +155,7 @@ class PullPass(SyncPass):
                 with self._state.lock:
                     self._state.begin_asking()
             self._result.asks = plan.deleted_files
+            # The operator sees "gone of so many". Both include what was deleted here before the limit was reached.
             self._result.gone = lacking + self._state.deleted_unasked
             self._result.of = local_files + self._state.deleted_unasked
             self._result.examples = plan.examples
@@ -229,7 +233,10 @@ class PullPass(SyncPass):
         return received
 
     def _list_entries_with_other_readers(self, changes: list[dry_run.RsyncItem]) -> set[bytes]:
-        """The peer's list says nothing about a file that it no longer has, so that one stays as it is."""
+        """Return the entries whose readers differ from the peer's, and the changed folders.
+
+        The peer's list says nothing about a file that it no longer has, so that one stays as it is.
+        """
         paths = self._closing.list_differences(parse_list(self._files.read_withheld_list(self._tree)))
         if self._scope:
             scope = set(self._scope.split(b"\0"))
@@ -298,7 +305,7 @@ class PullPass(SyncPass):
         root, inbox = self._tree.path, str(self._inbox)
         waiting, gone, moving = blocked.waiting, blocked.gone, blocked.moving
         arrived = (path for path in blocked.paths if os.path.lexists(os.path.join(inbox, os.fsdecode(path))))
-        folders_first = sorted(arrived, key=waiting.__contains__)
+        folders_first = sorted(arrived, key=waiting.__contains__)  # only files wait
         # Each path, with the old name of the entry that is there. The archive gets the entry under that name.
         old_name_at = {path: path for path in folders_first if moves.holds_only(root, path, gone)}
         sizes = {path: waiting[path] for path in old_name_at if path in waiting}
