@@ -1,7 +1,7 @@
 """Keeps an active gateway that has stood still from taking its own silence for the peer's.
 
-The peer may have taken over meanwhile, and may have confirmed writes. So the role is *in doubt* until the peer has
-answered a message from after the stall, and isn't active. Meanwhile, :mod:`.commit_mode` does not hurry to confirm
+The peer may have taken over meanwhile, and may have confirmed writes. So the role is *in doubt* until a passive
+peer has answered a message from after the stall. Meanwhile, :mod:`.commit_mode` does not hurry to confirm
 writes alone, and :mod:`.active` gives way in a split-brain. A gateway that has confirmed writes alone has no such
 doubt: it has data that the peer lacks, and the usual rules weigh that.
 """
