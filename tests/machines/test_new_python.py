@@ -96,7 +96,7 @@ def test_no_sale_is_lost_while_a_pair_changes_its_python(released: Pair, report:
 
     pair.run_in_turn(INSTALL_IN_HOME)
     program = f"{HOME}/.local/share/python/bin/python{VERSION}"
-    # Before 3.15, a build that was moved can't make an environment through a link: python/cpython#127440.
+    # On 3.14, a build that was moved can't make an environment through a link: python/cpython#127440.
     command = prepare(f"{HOME}/.local/bin/python{VERSION}" if sys.version_info >= (3, 15) else program, "venv-home")
     with no_sale_lost(pair, "only the Python moves, into a home", report):
         switch(pair, command, program)
